@@ -417,3 +417,19 @@ groups:
           summary: "The edge {{ $labels.instance }} cannot write its last known good state"
           description: After a restart without a server it would begin from an older state, or from none.
           runbook: docs/runbooks/control-plane-dead.md
+      - alert: TidegateDatabaseDown
+        expr: tidegate_databases_down > 0
+        for: 15s
+        labels: { severity: page }
+        annotations:
+          summary: A database takes no writes
+          description: "`tidegate replicas` says which, why, and what lifts it."
+          runbook: docs/runbooks/database-down.md
+      - alert: TidegateDatabaseAtRisk
+        expr: tidegate_databases_at_risk > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: A database would not outlive the next fault
+          description: "It serves. `tidegate replicas` says which, and what is missing."
+          runbook: docs/runbooks/database-at-risk.md

@@ -916,3 +916,33 @@ tests:
               summary: 'The prober p1 has doubted itself for 59m 0s of the last hour'
               description: 'It did not vote for so long. Its machine or its network comes and goes.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
+  - name: TidegateDatabaseDown fires, and not for the seconds of a failover
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_databases_down{instance="s1"}', values: '0 1 1 0x12 1x120' }
+    alert_rule_test:
+      - eval_time: 10s
+        alertname: TidegateDatabaseDown
+      - eval_time: 9m
+        alertname: TidegateDatabaseDown
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "page" }
+            exp_annotations:
+              summary: 'A database takes no writes'
+              description: '`tidegate replicas` says which, why, and what lifts it.'
+              runbook: 'docs/runbooks/database-down.md'
+  - name: TidegateDatabaseAtRisk fires, and not for the seconds of a failover
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_databases_at_risk{instance="s1"}', values: '0 1 1 0x12 1x120' }
+    alert_rule_test:
+      - eval_time: 10s
+        alertname: TidegateDatabaseAtRisk
+      - eval_time: 9m
+        alertname: TidegateDatabaseAtRisk
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "ticket" }
+            exp_annotations:
+              summary: 'A database would not outlive the next fault'
+              description: 'It serves. `tidegate replicas` says which, and what is missing.'
+              runbook: 'docs/runbooks/database-at-risk.md'

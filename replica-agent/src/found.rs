@@ -29,6 +29,9 @@ fn first(primary: MemberId, members: Members, quorum: u8, timeline: u64) -> impl
         sync: SyncMode { quorum, of: Members::NONE },
         fenced_by: FencedBy::Lease,
         glass: None,
+        heir: None,
+        choice: None,
+        peak_rate: 0,
     }
 }
 

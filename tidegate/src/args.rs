@@ -3,6 +3,7 @@
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
+use tidegate_api::AcceptedLoss;
 use tidegate_identity::authority::{AUTHORITY_DAYS, DAYS};
 use tidegate_identity::{Access, Part};
 
@@ -78,12 +79,22 @@ pub(crate) enum Verb {
         #[arg(value_name = "DB")]
         database: Option<String>,
     },
+    /// Move a database's primary on purpose: writes pause, the whole log is handed over, nothing is lost.
+    Switchover {
+        #[command(flatten)]
+        order: DatabaseOrder,
+        /// A region, a provider or a member.
+        #[arg(long, value_name = "PLACE")]
+        to: String,
+    },
+    /// Give a primary to a database that is BLOCKED, or whose primary is down while automation is paused.
+    Promote(Promote),
     /// What every client group is told: shares by class and region.
     Splits,
-    /// Why is it so: `service NAME`, `provider NAME`, `region PROVIDER/REGION`, `endpoint NAME`, `decision ID`, `runbook NAME`, or an
+    /// Why is it so: `service NAME`, `provider NAME`, `region PROVIDER/REGION`, `endpoint NAME`, `database NAME`, `decision ID`, `runbook NAME`, or an
     /// error code.
     Explain {
-        /// `service`, `provider`, `region`, `endpoint`, `decision`, `runbook`, a code like TG-2001, or the runbook's path as an alert
+        /// `service`, `provider`, `region`, `endpoint`, `database`, `decision`, `runbook`, a code like TG-2001, or the runbook's path as an alert
         /// names it.
         about: String,
         /// Its name or id.
@@ -201,6 +212,45 @@ pub(crate) enum Verb {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DatabaseOrder {
+    /// The database.
+    #[arg(value_name = "DB")]
+    pub(crate) database: String,
+    /// Why; stands in the audit.
+    #[arg(long, required_unless_present = "dry_run")]
+    pub(crate) reason: Option<String>,
+    /// Only say what would happen.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Stop waiting for the new primary after so long; the server goes on.
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "90s")]
+    pub(crate) timeout: u64,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Promote {
+    #[command(flatten)]
+    pub(crate) order: DatabaseOrder,
+    /// A region, a provider or a member; without it, the most advanced member.
+    #[arg(long, value_name = "PLACE")]
+    pub(crate) to: Option<String>,
+    /// Accept the loss of acknowledged writes. Never lifts a forbidden place, nor an unproven fence. For an admin.
+    #[arg(long, requires = "loss_bound")]
+    pub(crate) break_glass: bool,
+    /// With --break-glass: the lag that is accepted, as in `30s`, or `unknown` for whatever is missing.
+    #[arg(long, value_name = "DURATION", value_parser = accepted_loss, requires = "break_glass")]
+    pub(crate) loss_bound: Option<AcceptedLoss>,
+    /// After a restore of the store: vouch that this member, which cannot be heard, never comes back with its data. For an admin;
+    /// may be repeated.
+    #[arg(long, value_name = "MEMBER", conflicts_with_all = ["to", "break_glass"])]
+    pub(crate) destroyed: Vec<String>,
+}
+
+fn accepted_loss(text: &str) -> Result<AcceptedLoss, String> {
+    if text == "unknown" { Ok(AcceptedLoss::Unknown) } else { duration_ms(text).map(AcceptedLoss::UpToMs) }
 }
 
 #[derive(Debug, Args)]

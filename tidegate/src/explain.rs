@@ -25,7 +25,7 @@ pub(crate) async fn explain(
         return runbooks::print(out, runbook);
     }
     let form = "write `explain service NAME`, `explain provider NAME`, `explain region PROVIDER/REGION`, `explain endpoint NAME`, \
-                `explain decision ID`, `explain runbook NAME` or `explain TG-2001`";
+                `explain database NAME`, `explain decision ID`, `explain runbook NAME` or `explain TG-2001`";
     let Some(name) = name else { return Err(Failure::usage(format!("`explain {about}` lacks a name"), form)) };
     match about {
         "service" | "provider" | "endpoint" => {
@@ -44,6 +44,7 @@ pub(crate) async fn explain(
             let decision: DecisionDetail = client()?.get(&format!("/v1/decisions/{id}")).await?;
             show(out, &decision, print_decision)?;
         }
+        "database" => return crate::replicas::explain(&client()?, out, name).await,
         "runbook" => return runbooks::print(out, name),
         other => return Err(Failure::usage(format!("nothing is known of a `{other}`"), form)),
     }
@@ -106,8 +107,8 @@ macro_rules! pages {
 }
 pages!(
     "TG-1001", "TG-1002", "TG-1003", "TG-1004", "TG-1005", "TG-1006", "TG-1007", "TG-2001", "TG-2002", "TG-2003",
-    "TG-2004", "TG-2005", "TG-2006", "TG-2007", "TG-2008", "TG-2009", "TG-2010", "TG-2011", "TG-2012", "TG-3001",
-    "TG-3002", "TG-3003", "TG-3004", "TG-9001",
+    "TG-2004", "TG-2005", "TG-2006", "TG-2007", "TG-2008", "TG-2009", "TG-2010", "TG-2011", "TG-2012", "TG-2013",
+    "TG-2014", "TG-3001", "TG-3002", "TG-3003", "TG-3004", "TG-9001",
 );
 
 /// Why a place is where it is rests on who votes, well or not: `votes` shows those on regions and providers always, else where

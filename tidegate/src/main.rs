@@ -16,6 +16,7 @@ mod plan;
 mod policy;
 #[cfg(test)]
 mod printed;
+mod promote;
 mod reads;
 mod replicas;
 mod rollout;
@@ -99,6 +100,7 @@ fn not_watched(verb: &Verb) -> Option<&'static str> {
         | Verb::Version => None,
         Verb::Drain(_) => Some("say --wait to see a drain through, or watch it with `tidegate drains -w`"),
         Verb::Restore { .. } | Verb::Ramp { .. } => Some("leave -w out; `tidegate splits -w` shows what follows"),
+        Verb::Switchover { .. } | Verb::Promote(_) => Some("leave -w out: it waits for the new primary by itself"),
         Verb::JoinToken { .. } => Some("leave -w out: a token is shown once"),
         Verb::Provider(ProviderVerb::Api(_)) => Some("leave -w out; `tidegate verdicts -w` shows what is found"),
         Verb::Automation { .. } => Some("leave -w out; `tidegate status -w` shows the switch"),
@@ -125,6 +127,8 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Members => reads::members(&client()?, out).await,
         Verb::Edges => reads::edges(&client()?, out).await,
         Verb::Replicas { database } => replicas::replicas(&client()?, out, database.as_deref()).await,
+        Verb::Switchover { order, to } => promote::switchover(&client()?, out, order, to).await,
+        Verb::Promote(wish) => promote::promote(&client()?, out, wish).await,
         Verb::Splits => reads::splits(&client()?, out).await,
         Verb::Explain { about, name } => explain::explain(client, out, about, name.as_deref()).await,
         Verb::Plan { config: Some(dir), lose } => plan::offline(dir, lose, out),

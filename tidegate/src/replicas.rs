@@ -4,10 +4,10 @@ use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::show;
-use crate::ui::{age, out, state, table};
-use tidegate_api::{DatabaseLine, Databases};
+use crate::ui::{age, out, state, table, when};
+use tidegate_api::{DatabaseLine, Databases, ObstacleLine};
 
-pub(crate) async fn replicas(client: &Client, out: Output, only: Option<&str>) -> Result<u8, Failure> {
+async fn find(client: &Client, only: Option<&str>) -> Result<Databases, Failure> {
     let mut found: Databases = client.get("/v1/databases").await?;
     if let Some(only) = only {
         let names: Vec<String> = found.databases.iter().map(|database| database.name.clone()).collect();
@@ -17,7 +17,11 @@ pub(crate) async fn replicas(client: &Client, out: Output, only: Option<&str>) -
             return Err(Failure::usage(format!("no server drives a database `{only}`"), format!("there is: {known}")));
         }
     }
-    show(out, &found, |found| {
+    Ok(found)
+}
+
+pub(crate) async fn replicas(client: &Client, out: Output, only: Option<&str>) -> Result<u8, Failure> {
+    show(out, &find(client, only).await?, |found| {
         if found.databases.is_empty() {
             out!("no database is driven: `xds-server --databases DIR` names their files");
         }
@@ -26,7 +30,44 @@ pub(crate) async fn replicas(client: &Client, out: Output, only: Option<&str>) -
     Ok(0)
 }
 
-fn print(database: &DatabaseLine) {
+pub(crate) async fn explain(client: &Client, out: Output, name: &str) -> Result<u8, Failure> {
+    show(out, &find(client, Some(name)).await?, |found| found.databases.iter().for_each(print_why))?;
+    Ok(0)
+}
+
+fn print_why(database: &DatabaseLine) {
+    print(database);
+    if let Some(promotion) = &database.last_promotion {
+        if let Some(until) = promotion.safe_until_ms {
+            out!("  all that was acknowledged before {} is kept", when(until));
+        }
+        for line in &promotion.passed_over {
+            out!("  passed over then: {} {}", line.member.as_deref().unwrap_or_default(), line.why);
+        }
+    }
+    match database.writes_wait_for {
+        0 => out!("replication is asynchronous: a failover may lose the newest writes"),
+        n => out!("replication is synchronous: a write is acknowledged once it is on {n} of the standbys"),
+    }
+    if database.serves {
+        out!("if the primary were lost now:");
+        let is_free = |name: &&String| {
+            database.primary.as_ref() != Some(name)
+                && database.outlook.iter().all(|line| line.member.as_ref() != Some(name))
+        };
+        for name in database.members.iter().map(|member| &member.name).filter(is_free) {
+            out!("  {name} could follow");
+        }
+        database.outlook.iter().for_each(print_obstacle);
+    }
+}
+
+fn print_obstacle(obstacle: &ObstacleLine) {
+    let who = obstacle.member.as_ref().map_or_else(String::new, |member| format!("{member} "));
+    out!("  {who}{}; lifted when: {} (runbook {})", obstacle.why, obstacle.lift, obstacle.runbook);
+}
+
+pub(crate) fn print(database: &DatabaseLine) {
     let phase = if database.phase == "blocked" { "BLOCKED" } else { &database.phase };
     let primary = database.primary.as_deref().unwrap_or("unknown");
     out!("{}  {phase} · epoch {} · primary {primary}", database.name, database.epoch);
@@ -57,11 +98,14 @@ fn print(database: &DatabaseLine) {
             if database.phase == "blocked" { "nobody is promoted" } else { "its primary is down and left alone" };
         out!("{what}:");
     }
-    for obstacle in &database.obstacles {
-        let who = obstacle.member.as_ref().map_or_else(String::new, |member| format!("{member} "));
-        out!("  {who}{}; lifted when: {}", obstacle.why, obstacle.lift);
-    }
+    database.obstacles.iter().for_each(print_obstacle);
     if !database.lifted_by.is_empty() {
         out!("the least that lifts it: {}", database.lifted_by.join("; "));
+    }
+    for risk in &database.risks {
+        out!("at risk: {risk}");
+    }
+    if let Some(promotion) = &database.last_promotion {
+        out!("last promotion: {}", promotion.sentence());
     }
 }

@@ -114,7 +114,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
 /// Starts what acts on the newest picture: alerts, and failovers of databases.
 fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<()> {
     let [paged, driven] = [app, app].map(Arc::clone);
-    tasks.spawn(Arc::clone(&app.paging).run(move || paged.model.load_full()));
+    tasks.spawn(Arc::clone(&app.paging).run(move || Some((paged.model.load_full()?, paged.databases.outages()))));
     let App { store, identity, inputs, flags, databases, .. } = &**app;
     let (store, identity, inputs) = (Arc::clone(store), identity.clone(), inputs.clone());
     let ground = Ground { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs };

@@ -79,6 +79,10 @@ catalogue! {
     NobodyTries = "2011", 409, 1, "no edge can try the configuration";
     /// The edge that tried a configuration refused it, or fared worse: it was taken back.
     RolledBack = "2012", 409, 1, "the configuration was rolled back";
+    /// No member may become primary as it was asked.
+    PromotionRefused = "2013", 409, 6, "the database gets no such primary";
+    /// The data may not be where the wanted primary stands.
+    PlaceForbidden = "2014", 409, 4, "the database's data may not be there";
     /// The store refuses writes that are not for safety.
     StoreFull = "3001", 507, 1, "the store is full";
     /// The store did not answer.

@@ -62,6 +62,12 @@ impl Controller {
             Ask::ProviderApi { provider, trouble, lasting } => {
                 self.ask_provider_api(&live, &asker, &provider, trouble, (lasting, now.wall))
             }
+            Ask::Database { database, order } => {
+                let events = vec![event(&asker.by, &asker.reason, EventKind::DatabaseOrdered { database, order })];
+                // With the intents as they are: only a change of these is answered after its write.
+                let change = Change { intents: Some(self.intents.clone()), events, ..Change::default() };
+                Ok(Asked::Changes(Box::new(change), Answer::unchanged(Vec::new())))
+            }
             Ask::Ramp(ramp) => Ok(self.ask_ramp(&asker, ramp, now)),
             Ask::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run } => {
                 let how = Reload { from, removals, yes_remove, accept_gap, changes, first, dry_run };

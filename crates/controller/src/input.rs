@@ -216,6 +216,13 @@ pub enum Ask {
     },
     /// Hold, release or abandon ramps.
     Ramp(RampAsk),
+    /// Another primary for a database: the loop answers once the order is in the journal, and the shell hands it on.
+    Database {
+        /// Which.
+        database: String,
+        /// As a noun.
+        order: String,
+    },
     /// A join token for a new prober: the loop judges and records, the shell makes it.
     Invite {
         /// As which vantage.
@@ -284,6 +291,7 @@ impl Ask {
                 };
                 format!("{what} of automation for {kinds}")
             }
+            Self::Database { order, .. } => order.clone(),
             Self::Invite { vantage, .. } => format!("a join token for vantage {vantage}"),
             Self::ProviderApi { provider, trouble, .. } => {
                 let word = match trouble {

@@ -159,6 +159,9 @@ fn bounded(Event { subject, reason, kind, decision }: Event) -> Event {
         EventKind::FindingChanged { about, finding, stands, evidence } => {
             EventKind::FindingChanged { about: cut(about), finding: cut(finding), stands, evidence: cut(evidence) }
         }
+        EventKind::DatabaseOrdered { database, order } => {
+            EventKind::DatabaseOrdered { database: cut(database), order: cut(order) }
+        }
         EventKind::Started { version } => EventKind::Started { version: cut(version) },
         same @ (EventKind::DrainRequested { .. }
         | EventKind::Restored { .. }
@@ -226,6 +229,7 @@ fn words(kind: &EventKind, subject: &str) -> (&'static str, String, Option<Strin
         EventKind::VerdictChanged { accused, .. } => ("verdict", accused.clone(), None),
         EventKind::FindingChanged { about, .. } => ("finding", about.clone(), None),
         EventKind::ProberInvited { vantage, .. } => ("join", vantage.to_string(), by),
+        EventKind::DatabaseOrdered { database, .. } => ("promotion", database.clone(), None),
         EventKind::ProberJoined { vantage } => ("join", vantage.to_string(), None),
         EventKind::ApiSaid { provider, .. } | EventKind::ApiWordEnded { provider } => ("api", provider.to_string(), by),
         EventKind::RampsPaused | EventKind::RampsResumed | EventKind::RampsAborted => ("ramp", String::new(), by),

@@ -2,6 +2,7 @@
 //!
 //! Owns plain data. Who becomes primary is the kernel's decision, who obeys is the agent's (`crates/promotion`).
 
+use crate::choice::Choice;
 use crate::obstacle::Obstacle;
 use crate::time::Wall;
 use std::fmt;
@@ -257,6 +258,12 @@ pub struct Record {
     pub fenced_by: FencedBy,
     /// The loss that a person accepted for the promotion of this epoch.
     pub glass: Option<LossBound>,
+    /// Whom a person wants as the next primary: the old one hands over all that it has. Cleared with the next lease.
+    pub heir: Option<MemberId>,
+    /// The newest promotion, and why it was safe.
+    pub choice: Option<Choice>,
+    /// The fastest that the primary's log has lately grown, in bytes a second.
+    pub peak_rate: u64,
 }
 
 #[cfg(test)]

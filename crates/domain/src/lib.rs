@@ -6,6 +6,7 @@
 #![deny(missing_docs)]
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 
+pub mod choice;
 pub mod database;
 pub mod fleet;
 pub mod ids;
@@ -21,6 +22,7 @@ pub mod time;
 pub mod units;
 pub mod verdict;
 
+pub use choice::{Choice, Loss, Proof};
 pub use database::{
     Epoch, FencedBy, Incarnation, LossBound, Lsn, MemberId, Members, Phase, Position, Record, Roster, Sample, Stamp,
     SyncMode,

@@ -100,14 +100,14 @@ impl Refusal {
         match self {
             Self::Forbidden(place) => format!("leave for this data to be in {place}"),
             Self::Unwell(_) => "the probers see it serve".to_owned(),
-            Self::Unacknowledged => "the old primary comes back and counts it".to_owned(),
+            Self::Unacknowledged => "it follows a primary that serves".to_owned(),
             Self::Silent => "its agent answers".to_owned(),
             Self::Promised => "its promise runs out, which takes seconds".to_owned(),
             Self::NoPosition => "its PostgreSQL runs as a standby".to_owned(),
             Self::OtherSystem { .. } | Self::OtherTimeline { .. } => "it is built anew from the old primary".to_owned(),
             Self::NothingRecorded => "the old primary comes back and records how far it is".to_owned(),
             Self::RecordedTooEarly { .. } | Self::LagUnknown | Self::Lagging { .. } | Self::Behind { .. } => {
-                "the old primary comes back, or a person accepts the loss".to_owned()
+                "it catches up, the old primary comes back, or a person accepts the loss".to_owned()
             }
             Self::CapacityUnknown => "its capacity and the load are known".to_owned(),
             Self::TooSmall { needs, .. } => format!("it can carry {needs}"),
@@ -121,7 +121,7 @@ impl fmt::Display for Refusal {
             Self::Forbidden(place) => write!(f, "stands in {place}, where this data may not be"),
             Self::Unwell(Health::Unknown) => f.write_str("is not known to serve"),
             Self::Unwell(health) => write!(f, "is {}", health.word()),
-            Self::Unacknowledged => f.write_str("was never counted by the primary"),
+            Self::Unacknowledged => f.write_str("is not counted by the primary"),
             Self::Silent => f.write_str("has an agent that has not answered since the fence was proven"),
             Self::Promised => f.write_str("has promised the old primary to wait, or has just started"),
             Self::NoPosition => f.write_str("cannot say how far it has received"),

@@ -1,7 +1,11 @@
 //! What the fleet knows of a database's members: where each may become primary, and how its place is.
 
+use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_config::Database;
-use tidegate_domain::{Accused, ClassIx, Fleet, Health, Jurisdiction, Mask, MilliRps, MoveKind, RegionIx, Verdict};
+use tidegate_controller::Model;
+use tidegate_domain::{
+    Accused, ClassIx, Fleet, Health, Jurisdiction, Mask, MilliRps, MoveKind, RegionIx, Verdict, Wall,
+};
 use tidegate_promotion::driver::{Known, Seen};
 
 /// No country's code: where a member stands whose region the fleet does not have.
@@ -25,6 +29,13 @@ pub(crate) fn warn_of_strangers(database: &Database, fleet: &Fleet) {
 fn class(database: &Database, fleet: &Fleet) -> Option<ClassIx> {
     let wanted = database.class.as_deref()?;
     (0..fleet.classes.len()).map(ClassIx::from).find(|class| fleet.class_name(*class) == wanted)
+}
+
+/// What the newest picture says of a database.
+pub(crate) fn known_now(database: &Database, model: &Model) -> Known {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let paused = !model.intents.automation.safety.is_on(Wall(i64::try_from(now).unwrap_or(i64::MAX)));
+    Known { paused, ..known(database, &model.fleet, &model.mask, &model.verdicts) }
 }
 
 /// What the fleet knows of a database's members.

@@ -6,12 +6,17 @@
 #![deny(missing_docs)]
 
 mod known;
+mod metrics;
+mod orders;
+mod risks;
 #[cfg(test)]
 mod tests;
 mod told;
 
+pub use orders::Handle;
+
 use anyhow::{Result, ensure};
-use known::{known, warn_of_strangers};
+use known::{known_now, warn_of_strangers};
 use nix::time::{ClockId, clock_gettime};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,11 +39,12 @@ const LOOK: Duration = Duration::from_millis(250);
 /// Steps that may wait for the journal.
 const MOVED: usize = 64;
 
-type Shown = (Arc<Database>, watch::Receiver<Picture>);
+/// Orders that may wait for a driver; whoever brings another waits himself.
+const ORDERS: usize = 8;
 
 /// The databases that this server drives now, for readers; none while it follows another.
 #[derive(Debug, Default)]
-pub struct Databases(Mutex<Vec<Shown>>);
+pub struct Databases(Mutex<Vec<Handle>>);
 
 impl Databases {
     /// How each is.
@@ -46,31 +52,68 @@ impl Databases {
     /// # Errors
     /// At a server that follows another: says which.
     pub fn told(&self, model: &Model) -> Result<api::Databases, Box<ApiError>> {
-        if !model.drives {
-            let driver = model.driver.as_ref();
-            let who = driver.map_or("nobody", |driver| driver.name.as_str());
-            let why = format!("this server follows; {who} drives, databases too");
-            let error = ApiError::new(Code::Follows, why, "ask the server that drives");
-            return Err(Box::new(error.with_elsewhere(driver.map(|driver| driver.api.clone())).retryable()));
-        }
+        drives(model)?;
         let databases = self.pictures().iter().map(|(database, picture)| told::line(database, picture)).collect();
         Ok(api::Databases { api_version: api::VERSION.to_owned(), databases })
     }
 
-    /// Those that have no primary and get none, a sentence for each.
+    /// The one of this name, to give it an order.
+    ///
+    /// # Errors
+    /// At a server that follows another, and where there is no such database.
+    pub fn named(&self, model: &Model, name: &str) -> Result<Handle, Box<ApiError>> {
+        drives(model)?;
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.iter().find(|one| one.database.name.as_str() == name).cloned().ok_or_else(|| {
+            let why = format!("no database `{name}` is driven");
+            Box::new(ApiError::new(Code::NotFound, why, "`tidegate replicas` lists them"))
+        })
+    }
+
+    /// Those that take no writes, a sentence for each.
+    #[must_use]
+    pub fn outages(&self) -> Vec<String> {
+        self.pictures().iter().filter_map(|(database, picture)| risks::outage(database, picture)).collect()
+    }
+
+    /// The outages, and what puts the others at risk.
     #[must_use]
     pub fn alarms(&self) -> Vec<String> {
-        self.pictures().iter().filter_map(|(database, picture)| told::alarm(database, picture)).collect()
+        let mut all = self.outages();
+        for (database, picture) in self.pictures() {
+            all.extend(
+                risks::risks(&database, &picture).iter().map(|risk| format!("database {}: {risk}", database.name)),
+            );
+        }
+        all
+    }
+
+    /// The part of a metrics page about them, in Prometheus's text form.
+    #[must_use]
+    pub fn page(&self) -> String {
+        metrics::page(&self.pictures()).unwrap_or_else(|error| format!("# databases: {error}\n"))
     }
 
     fn pictures(&self) -> Vec<(Arc<Database>, Picture)> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.iter().map(|(database, picture)| (Arc::clone(database), picture.borrow().clone())).collect()
+        all.iter().map(|one| (Arc::clone(&one.database), one.picture.borrow().clone())).collect()
     }
 
-    fn set(&self, all: Vec<Shown>) {
+    fn set(&self, all: Vec<Handle>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = all;
     }
+}
+
+/// Only the server that drives knows how databases are.
+fn drives(model: &Model) -> Result<(), Box<ApiError>> {
+    if model.drives {
+        return Ok(());
+    }
+    let driver = model.driver.as_ref();
+    let who = driver.map_or("nobody", |driver| driver.name.as_str());
+    let why = format!("this server follows; {who} drives, databases too");
+    let error = ApiError::new(Code::Follows, why, "ask the server that drives");
+    Err(Box::new(error.with_elsewhere(driver.map(|driver| driver.api.clone())).retryable()))
 }
 
 /// What of the server its databases need.
@@ -127,7 +170,7 @@ pub fn drive<M: Fn() -> Option<Arc<Model>> + Send + 'static>(
             };
             let driving = driving.get_or_insert_with(|| begin(&ground, &all, &shown, &model));
             for (driven, tell) in all.iter().zip(&driving.known) {
-                let now = known(&driven.database, &model.fleet, &model.mask, &model.verdicts);
+                let now = known_now(&driven.database, &model);
                 tell.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
             }
         }
@@ -153,8 +196,9 @@ fn begin(ground: &Ground, all: &[Driven], databases: &Databases, model: &Model) 
     let (mut drivers, mut tell, mut shown) = (JoinSet::new(), Vec::new(), Vec::new());
     for Driven { database, agents } in all {
         warn_of_strangers(database, &model.fleet);
-        let (known_out, known) = watch::channel(known(database, &model.fleet, &model.mask, &model.verdicts));
+        let (known_out, known) = watch::channel(known_now(database, model));
         let (picture, picture_in) = watch::channel(Picture::default());
+        let (requests_out, requests) = mpsc::channel(ORDERS);
         let (moved, moved_in) = mpsc::channel(MOVED);
         // Clients come by the gates, which close by themselves: there are no proxies to tell.
         let (routes, _) = mpsc::channel(1);
@@ -162,6 +206,7 @@ fn begin(ground: &Ground, all: &[Driven], databases: &Databases, model: &Model) 
             ledger: Ledger::new(Arc::clone(&ground.store), database.name.as_str()),
             agents: Arc::clone(agents),
             known,
+            requests,
             routes,
             moved,
             picture,
@@ -173,7 +218,8 @@ fn begin(ground: &Ground, all: &[Driven], databases: &Databases, model: &Model) 
         drivers.spawn(drive.run());
         drivers.spawn(write_down(ground.inputs.clone(), Arc::clone(database), moved_in));
         tell.push(known_out);
-        shown.push((Arc::clone(database), picture_in));
+        let (database, agents) = (Arc::clone(database), Arc::clone(agents));
+        shown.push(Handle { database, agents, picture: picture_in, requests: requests_out });
     }
     databases.set(shown);
     Driving { known: tell, _drivers: drivers }
@@ -186,7 +232,11 @@ async fn write_down(inputs: mpsc::Sender<Input>, database: Arc<Database>, mut mo
         let found = Input::Found {
             about: format!("database {}", database.name),
             finding: phase(&record.phase).to_owned(),
-            evidence: format!("epoch {}, primary {primary}: {sentence}", record.stamp.epoch),
+            evidence: format!(
+                "epoch {}, primary {primary}: {sentence}{}",
+                record.stamp.epoch,
+                told::detail(&database, &record)
+            ),
         };
         if inputs.send(found).await.is_err() {
             return;

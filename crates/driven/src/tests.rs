@@ -1,7 +1,8 @@
 //! What a server knows of databases, and what it says of them.
 
 use crate::known::known;
-use crate::told::{alarm, line};
+use crate::risks::{outage, risks};
+use crate::told::line;
 use anyhow::{Context, Result};
 use tidegate_config::{Database, load_databases};
 use tidegate_domain::*;
@@ -50,6 +51,9 @@ fn a_blocked_database_tells_every_reason_and_what_lifts_it() -> Result<()> {
         sync: SyncMode::default(),
         fenced_by: FencedBy::Lease,
         glass: None,
+        heir: None,
+        choice: None,
+        peak_rate: 0,
     };
     let replica =
         Replica { system: 7, timeline: 1, received: Some(Lsn(9)), replayed: None, heartbeat: Some(Wall(9_000)) };
@@ -61,19 +65,27 @@ fn a_blocked_database_tells_every_reason_and_what_lifts_it() -> Result<()> {
         members: [(b, (Health::Healthy, Some(answer)))].into(),
         ..Picture::default()
     };
-    let alarm = alarm(&database()?, &picture).context("an alarm")?;
-    assert!(alarm.starts_with("database payroll is BLOCKED, nobody takes writes: member 0 is down;"), "{alarm}");
+    let alarm = outage(&database()?, &picture).context("an alarm")?;
+    assert!(alarm.starts_with("database payroll is BLOCKED, nobody takes writes: pg-0 is down;"), "{alarm}");
     let told = line(&database()?, &picture);
     assert_eq!((told.phase.as_str(), told.epoch, told.primary.as_deref()), ("blocked", 4, Some("pg-0")));
     let reasons: Vec<_> =
         told.obstacles.iter().map(|o| (o.member.as_deref(), o.why.as_str(), o.lift.as_str())).collect();
     assert_eq!(reasons[0], (Some("pg-0"), "is down", "the probers see it serve"));
     assert_eq!((reasons[1].0, reasons[2].0, reasons.len()), (Some("pg-1"), Some("pg-1"), 3));
-    assert_eq!(told.lifted_by, ["member 0: the probers see it serve"]);
+    assert_eq!(told.lifted_by, ["pg-0: the probers see it serve"]);
     let standby = &told.members[1];
     assert_eq!((standby.runs.as_str(), standby.lag_ms, standby.counted), ("standby", Some(1500), false));
     assert_eq!(standby.position.as_deref(), Some("0/9 on timeline 1"));
     assert_eq!((told.members[2].runs.as_str(), told.members[2].heard_ms), ("unheard", None));
+    let page = crate::metrics::page(&[(database()?.into(), picture.clone())])?;
+    assert!(page.contains("tidegate_databases_down 1"), "{page}");
+    assert!(page.contains("tidegate_databases_lag_seconds{database=\"payroll\",member=\"pg-1\"} 1.5"), "{page}");
+
+    let record = picture.record.clone().map(|record| Record { phase: Phase::Steady, ..record });
+    let picture = Picture { record, outlook: vec![(b, vec![unwell])], ..picture };
+    assert_eq!(outage(&database()?, &picture), None);
+    assert_eq!(risks(&database()?, &picture), ["nobody could follow its primary"]);
     Ok(())
 }
 
@@ -112,4 +124,14 @@ fn the_fleet_says_where_a_primary_may_be_and_how_its_place_is() -> Result<()> {
     database.class = Some("payroll/none".to_owned());
     assert!(of(&database, &mask, &verdicts).iter().all(|(permitted, _)| !permitted));
     Ok(())
+}
+
+#[test]
+fn every_reason_has_its_runbook() {
+    let pages: Vec<&str> = include_str!("told.rs").split('"').filter(|word| word.starts_with("blocked-")).collect();
+    assert!(pages.len() >= 10, "{pages:?}");
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/runbooks");
+    for page in pages {
+        assert!(folder.join(page).with_extension("md").is_file(), "{page}");
+    }
 }

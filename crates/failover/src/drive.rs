@@ -2,26 +2,24 @@
 //!
 //! Any number may run at once: a step counts only for whom the store took it from, and every effect may come twice.
 
+use crate::asking::{Turns, pause};
 use crate::calls::Agents;
 use crate::kept::{Kept, KeptError, Ledger};
 use crate::wire::{Order, Told};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{Health, MemberId, Members, Mono, Obstacle, Record, Stamp, Wall};
-use tidegate_kernel::promote::{Act, Answer, Effect, Limits, Step, Times};
+use tidegate_domain::{Health, MemberId, Members, Mono, Obstacle, Record, Refusal, Stamp, Wall};
+use tidegate_kernel::promote::{Act, Answer, Declined, Effect, Limits, Row, Step, Times, Wish};
 use tidegate_promotion::driver::{Driver, Known, Seen};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// Between two looks at the record where nothing else happens.
 const LOOK: Duration = Duration::from_millis(200);
-/// Between two questions to one agent while its answer decides something, and else.
-const SOON: Duration = Duration::from_millis(50);
-const CALM: Duration = Duration::from_secs(1);
-/// And after a question to which there was no answer.
-const AGAIN: Duration = Duration::from_millis(250);
+/// How often a wish is judged anew because the primary renewed its lease in between.
+const TRIES: usize = 5;
 
 /// What proxies are to do. Who sends it to them also says in [`Known::proxies`] what they confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +39,26 @@ pub struct Moved {
     pub sentence: &'static str,
 }
 
+/// A person's wish on its way to the driver.
+#[derive(Debug)]
+pub struct Request {
+    /// What is wanted.
+    pub wish: Wish,
+    /// Only say what would be kept.
+    pub dry_run: bool,
+    /// For the record that it leads to. Where nobody waits any more, nothing is done.
+    pub reply: oneshot::Sender<Result<Record, Unmet>>,
+}
+
+/// Why a wish led to no record.
+#[derive(Debug)]
+pub enum Unmet {
+    /// The kernel says no. Nothing has changed.
+    Declined(Declined),
+    /// The record could not be read or kept.
+    Store(KeptError),
+}
+
 /// How a database is, for readers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Picture {
@@ -54,6 +72,10 @@ pub struct Picture {
     pub alive: Option<Wall>,
     /// Of each member that is configured the verdict, and its agent's last answer.
     pub members: BTreeMap<MemberId, (Health, Option<Answer>)>,
+    /// What would speak against each standby if the primary stopped now.
+    pub outlook: Vec<(MemberId, Vec<Refusal>)>,
+    /// No failover begins by itself.
+    pub paused: bool,
 }
 
 /// All that a driver of one database needs.
@@ -65,6 +87,8 @@ pub struct Drive {
     pub agents: Arc<Agents>,
     /// What is known from elsewhere; the driver ends when nobody tells any more.
     pub known: watch::Receiver<Known>,
+    /// What people ask for.
+    pub requests: mpsc::Receiver<Request>,
     /// For whoever speaks to proxies. What does not fit is said again soon.
     pub routes: mpsc::Sender<Route>,
     /// For whoever writes a history. What does not fit is in the log alone.
@@ -85,8 +109,7 @@ type Answers = JoinSet<(MemberId, Mono, Result<Told, String>)>;
 #[derive(Default)]
 struct Asking {
     answers: Answers,
-    /// When each was asked last, whether that is under way, and whether the answer before came.
-    last: BTreeMap<MemberId, (Instant, bool, bool)>,
+    turns: Turns,
 }
 
 impl Drive {
@@ -108,10 +131,12 @@ impl Drive {
             };
             let now = (self.clock)();
             let left = wake.map_or(LOOK, |at| Duration::from_nanos(at.0.saturating_sub(now.0) + 1).min(LOOK));
+            let left = left.min(asking.turns.next(Instant::now()).unwrap_or(LOOK));
             tokio::select! {
+                Some(request) = self.requests.recv() => self.serve(&mut driver, request).await,
                 Some(answer) = asking.answers.join_next() => {
                     if let Ok((member, asked, told)) = answer {
-                        asking.last.entry(member).and_modify(|last| *last = (last.0, false, told.is_ok()));
+                        asking.turns.ended(member, &told);
                         self.take(&mut driver, member, asked, told);
                     }
                 }
@@ -119,6 +144,44 @@ impl Drive {
                 () = sleep(left) => {}
             }
         }
+    }
+
+    /// The effects of what is kept here are run by the next look, as those of another driver's step would be.
+    async fn serve(&self, driver: &mut Driver, request: Request) {
+        let mut outcome = Err(Unmet::Store(KeptError::Overtaken));
+        for _ in 0..TRIES {
+            if request.reply.is_closed() || !matches!(outcome, Err(Unmet::Store(KeptError::Overtaken))) {
+                break;
+            }
+            outcome = self.grant(driver, &request).await;
+        }
+        // what was kept stands though nobody hears of it
+        let _ = request.reply.send(outcome);
+    }
+
+    async fn grant(&self, driver: &mut Driver, request: &Request) -> Result<Record, Unmet> {
+        let kept = self.ledger.with(Ledger::read).await.map_err(Unmet::Store)?;
+        let (known, now) = (self.known.borrow().clone(), (self.clock)());
+        driver.read(&kept.record, kept.store, now);
+        let step = driver.ask(&kept.record, kept.store, &known, now, |question| question.grant(request.wish));
+        let Step { row, record, .. } = step.map_err(Unmet::Declined)?;
+        match record {
+            Some(next) if !request.dry_run => {
+                Ok(self.keep(driver, kept, next, row).await.map_err(Unmet::Store)?.record)
+            }
+            would => Ok(would.unwrap_or(kept.record)),
+        }
+    }
+
+    async fn keep(&self, driver: &mut Driver, from: Kept, next: Record, row: Option<&Row>) -> Result<Kept, KeptError> {
+        let now = self.ledger.with(move |ledger| ledger.keep(&from, next)).await?;
+        let sentence = row.map_or("", |row| row.sentence);
+        tracing::info!(epoch = %now.record.stamp.epoch, phase = ?now.record.phase, "{sentence}");
+        let _ = self.moved.try_send(Moved { record: now.record.clone(), sentence });
+        driver.read(&now.record, now.store, (self.clock)());
+        // Whoever gave an order must not find the record of before.
+        self.picture.send_modify(|picture| picture.record = Some(now.record.clone()));
+        Ok(now)
     }
 
     fn take(&self, driver: &mut Driver, member: MemberId, asked: Mono, told: Result<Told, String>) {
@@ -149,19 +212,14 @@ impl Drive {
                 tracing::error!("the primary is down and is left alone, since nobody could follow it: {why}");
             }
             *held = why;
-            self.show(driver, &kept.record, held.as_ref(), &known);
+            self.show(driver, &kept, held.as_ref(), &known);
             let Some(next) = record else {
-                self.act(effects, &known, asking);
+                self.act(&kept.record, effects, &known, asking);
                 return wake;
             };
-            let from = kept.clone();
-            match self.ledger.with(move |ledger| ledger.keep(&from, next)).await {
+            match self.keep(driver, kept, next, row).await {
                 Ok(now) => {
-                    let sentence = row.map_or("", |row| row.sentence);
-                    tracing::info!(epoch = %now.record.stamp.epoch, phase = ?now.record.phase, "{sentence}");
-                    let _ = self.moved.try_send(Moved { record: now.record.clone(), sentence });
-                    driver.read(&now.record, now.store, (self.clock)());
-                    self.act(effects, &known, asking);
+                    self.act(&now.record, effects, &known, asking);
                     kept = now;
                 }
                 // Somebody else drives too, or the primary has renewed its lease.
@@ -174,8 +232,8 @@ impl Drive {
         }
     }
 
-    fn show(&self, driver: &Driver, record: &Record, held: Option<&Obstacle>, known: &Known) {
-        let now = (self.clock)();
+    fn show(&self, driver: &Driver, kept: &Kept, held: Option<&Obstacle>, known: &Known) {
+        let (record, now) = (&kept.record, (self.clock)());
         let member =
             |seen: &Seen| (seen.id, (driver.health(record, seen.id, seen.health, now), driver.answer(seen.id)));
         self.picture.send_replace(Picture {
@@ -184,16 +242,19 @@ impl Drive {
             held: held.cloned(),
             alive: driver.alive(),
             members: known.members.iter().map(member).collect(),
+            outlook: driver.ask(record, kept.store, known, now, |question| question.outlook()),
+            paused: known.paused,
         });
     }
 
-    fn act(&self, effects: Vec<Effect>, known: &Known, asking: &mut Asking) {
+    fn act(&self, record: &Record, effects: Vec<Effect>, known: &Known, asking: &mut Asking) {
         let mut orders: BTreeMap<MemberId, Order> = BTreeMap::new();
         let mut tell = |members: Members, order| orders.extend(members.iter().map(|member| (member, order)));
         for Effect { stamp, act } in effects {
             match act {
                 Act::Hear(members) => tell(members, Order::Hear),
                 Act::Seal(members) => tell(members, Order::Seal(stamp)),
+                Act::HandOver(members) => tell(members, Order::HandOver(stamp)),
                 Act::Promote(member) => tell(Members::only(member), Order::Promote(stamp)),
                 // what does not fit is said again at the next look
                 Act::CutRoutes => drop(self.routes.try_send(Route::Cut(stamp))),
@@ -203,17 +264,8 @@ impl Drive {
             }
         }
         for seen in &known.members {
-            let (order, pause) = match orders.get(&seen.id) {
-                Some(order) => (*order, SOON),
-                None => (Order::Hear, CALM),
-            };
-            let now = Instant::now();
-            let last = asking.last.get(&seen.id).copied();
-            let is_due = |(at, under_way, answered): (Instant, bool, bool)| {
-                !under_way && at + if answered { pause } else { pause.min(AGAIN) } <= now
-            };
-            if last.is_none_or(is_due) {
-                asking.last.insert(seen.id, (now, true, true));
+            let order = orders.get(&seen.id).copied().unwrap_or(Order::Hear);
+            if asking.turns.take(seen.id, order, pause(record, seen.id), Instant::now()) {
                 let (agents, member, asked) = (Arc::clone(&self.agents), seen.id, (self.clock)());
                 asking.answers.spawn(async move { (member, asked, agents.ask(member, order).await) });
             }

@@ -5,11 +5,12 @@
 
 #![deny(missing_docs)]
 
+mod asking;
 mod calls;
 mod drive;
 mod kept;
 pub mod wire;
 
 pub use calls::{Agents, Member};
-pub use drive::{Drive, Moved, Picture, Route};
+pub use drive::{Drive, Moved, Picture, Request, Route, Unmet};
 pub use kept::{Kept, KeptError, Ledger};

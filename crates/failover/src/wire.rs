@@ -16,6 +16,10 @@ pub enum Order {
     Hear,
     /// To know that this stamp is in force.
     Seal(Stamp),
+    /// The same in a switchover.
+    HandOver(Stamp),
+    /// To write a checkpoint before it answers. Binds it to nothing.
+    Checkpoint,
     /// To become primary.
     Promote(Stamp),
 }
@@ -39,12 +43,14 @@ fn stamp(wire: EpochStamp) -> Stamp {
 /// An order to `member`.
 #[must_use]
 pub fn asked_out(database: &str, member: MemberId, order: Order) -> AgentAsked {
+    let hand_over = matches!(order, Order::HandOver(_));
     let order = match order {
+        Order::Checkpoint => Some(WireOrder::Checkpoint(true)),
         Order::Hear => None,
-        Order::Seal(stamp) => Some(WireOrder::Seal(stamp_out(stamp))),
+        Order::Seal(stamp) | Order::HandOver(stamp) => Some(WireOrder::Seal(stamp_out(stamp))),
         Order::Promote(stamp) => Some(WireOrder::Promote(stamp_out(stamp))),
     };
-    AgentAsked { format: FORMAT, database: database.to_owned(), member: u32::from(member.0), order }
+    AgentAsked { format: FORMAT, database: database.to_owned(), member: u32::from(member.0), order, hand_over }
 }
 
 /// Refuses what is for somebody else, or of another version.
@@ -63,10 +69,12 @@ fn addressed(format: u32, database: &str, member: u32, me: (&str, MemberId)) -> 
 /// # Errors
 /// In words for the caller.
 pub fn asked(wire: AgentAsked, me: (&str, MemberId)) -> Result<Order, String> {
-    let AgentAsked { format, database, member, order } = wire;
+    let AgentAsked { format, database, member, order, hand_over } = wire;
     addressed(format, &database, member, me)?;
     Ok(match order {
         None => Order::Hear,
+        Some(WireOrder::Checkpoint(_)) => Order::Checkpoint,
+        Some(WireOrder::Seal(wire)) if hand_over => Order::HandOver(stamp(wire)),
         Some(WireOrder::Seal(wire)) => Order::Seal(stamp(wire)),
         Some(WireOrder::Promote(wire)) => Order::Promote(stamp(wire)),
     })
@@ -145,7 +153,7 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_sent_is_heard(s in stamps(), bits in any::<[bool; 5]>(), n in any::<u64>(), at in any::<i64>()) {
-            for order in [Order::Hear, Order::Seal(s), Order::Promote(s)] {
+            for order in [Order::Hear, Order::Checkpoint, Order::Seal(s), Order::HandOver(s), Order::Promote(s)] {
                 prop_assert_eq!(asked(asked_out(ME.0, ME.1, order), ME), Ok(order));
             }
             let [promised, leased, primary, some, whole] = bits;

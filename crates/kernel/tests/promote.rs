@@ -1,12 +1,12 @@
 //! The failover of one database: every step of the table, every refusal of a candidate, and what a lease asks for.
 
 use tidegate_domain::{
-    Epoch, FencedBy, Health, Incarnation, Jurisdiction, LossBound, Lsn, MemberId, Members, MilliRps, Millis, Mono,
-    Obstacle, Phase, Position, Record, Refusal, Roster, Sample, Stamp, SyncMode, Wall,
+    Choice, Epoch, FencedBy, Health, Incarnation, Jurisdiction, Loss, LossBound, Lsn, MemberId, Members, MilliRps,
+    Millis, Mono, Obstacle, Phase, Position, Proof, Record, Refusal, Roster, Sample, Stamp, SyncMode, Wall,
 };
 use tidegate_kernel::promote::{
-    Act, Answer, BreakGlass, Claim, Cue, Denied, Facts, Limits, MemberFacts, Proxies, Replica, Runs, Stage, Step,
-    TABLE, Times, Watch, renew, step,
+    Act, Answer, BreakGlass, Claim, Cue, Declined, Denied, Facts, Limits, MemberFacts, Proxies, Question, Replica,
+    Runs, Stage, Step, TABLE, Times, Watch, Wish, renew, step,
 };
 
 const A: MemberId = MemberId(0);
@@ -36,6 +36,7 @@ struct Case {
     alive: Option<Wall>,
     proxies: Proxies,
     glass: Option<BreakGlass>,
+    paused: bool,
     since: Mono,
     now: Mono,
 }
@@ -55,6 +56,7 @@ fn member(id: MemberId, lsn: u64) -> MemberFacts {
         capacity: Some(MilliRps(500)),
         silent: Millis(0),
         destroyed: false,
+        stopped: None,
         answer: Some(Answer { asked: LATER, heard: LATER, seen: stamp(5), promised: false, leased: false, runs }),
     }
 }
@@ -73,6 +75,9 @@ impl Case {
             sync: SyncMode::default(),
             fenced_by: FencedBy::Lease,
             glass: None,
+            heir: None,
+            choice: None,
+            peak_rate: 0,
         };
         let dead = MemberFacts { health: Health::Down, answer: None, ..member(A, 1000) };
         Self {
@@ -83,6 +88,7 @@ impl Case {
             alive: None,
             proxies: Proxies::default(),
             glass: None,
+            paused: false,
             since: BEGUN,
             now: LATER,
         }
@@ -106,6 +112,15 @@ impl Case {
         change(replica);
     }
     fn step(&self) -> Step {
+        self.ask(|q| q.step())
+    }
+    fn grant(&self, wish: Wish) -> Result<Record, Declined> {
+        self.ask(|q| q.grant(wish)).map(|step| step.record.unwrap())
+    }
+    fn choice(&self) -> Choice {
+        self.step().record.unwrap().choice.unwrap()
+    }
+    fn ask<T>(&self, ask: impl FnOnce(Question) -> T) -> T {
         let facts = Facts {
             store: self.store,
             members: &self.members,
@@ -113,9 +128,10 @@ impl Case {
             alive: self.alive,
             proxies: self.proxies,
             glass: self.glass,
+            paused: self.paused,
         };
         let watch = Watch::begin(&self.record, self.store, self.since);
-        step(&self.record, watch, &facts, &Times::DEFAULT, &Limits::DEFAULT, self.now)
+        ask(Question::new(&self.record, watch, &facts, &Times::DEFAULT, &Limits::DEFAULT, self.now))
     }
     fn phase(&self) -> Phase {
         self.step().record.expect("a step").phase
@@ -230,6 +246,7 @@ fn a_wait_of_another_driver_epoch_or_store_counts_for_nothing() {
         alive: None,
         proxies: case.proxies,
         glass: None,
+        paused: false,
     };
     let old = Record { stamp: stamp(4), ..case.record.clone() };
     let steady = Record { phase: Phase::Steady, ..case.record.clone() };
@@ -567,4 +584,83 @@ fn whoever_waits_waits_longer_than_whoever_runs() {
         assert!(slowest(times.promise()) >= lease * (1_000_000 + drift_ppm));
     }
     assert_eq!((Times::DEFAULT.wait(), Times::DEFAULT.promise()), (Millis(4509), Millis(4009)));
+}
+
+#[test]
+fn a_choice_says_what_proved_the_fence_and_what_may_be_lost() {
+    let choice = Case::sync().choice();
+    assert_eq!((choice.from, choice.to, choice.proof, choice.loss), (Some(A), B, Proof::LeaseWaitedOut, Loss::Nothing));
+    assert_eq!(choice.passed_over[1], (C, vec![Refusal::Behind { of: B, bytes: 100 }]));
+
+    let mut case = Case::new(Phase::Steady);
+    let sample = Some(Sample { position: Position { timeline: 3, lsn: Lsn(1500) }, system: 7, taken: Wall(51_500) });
+    let renewed = renew(&case.record, case.store, &Claim { sample, ..claim(A, 5, &[A, B, C]) }).unwrap();
+    case.record = Record { phase: Phase::Fencing, ..renewed };
+    // B lacks 500 recorded bytes, and a lease of 4 s at 1,000 bytes a second may have followed.
+    assert_eq!(case.choice().loss, Loss::Bounded { safe_until: Wall(50_000), span: Millis(5500), bytes: 4500 });
+}
+
+#[test]
+fn a_switchover_is_judged_before_any_writer_is_cut() {
+    let mut case = Case::new(Phase::Steady);
+    let to = |case: &Case, members| case.grant(Wish::Switchover(set(members)));
+    assert_eq!(to(&case, &[B]), Err(Declined::NoPrimary));
+    case.of(A).health = Health::Healthy;
+    assert_eq!(to(&case, &[A, B]), Err(Declined::Already));
+    assert_eq!(case.grant(Wish::Promote { among: None, loss: None }), Err(Declined::Serves));
+    case.of(B).permitted = false;
+    let record = to(&case, &[B, C]).unwrap();
+    assert_eq!((record.phase, record.stamp, record.heir), (Phase::Fencing, stamp(6), Some(C)));
+    case.says(C, |replica| replica.heartbeat = Some(Wall(0)));
+    let Err(Declined::Obstacle(Obstacle::NoCandidate(all))) = to(&case, &[B, C]) else { panic!("granted") };
+    assert!(matches!((only(&all[0].1), only(&all[1].1)), (Refusal::Forbidden(_), Refusal::Lagging { .. })));
+    assert_eq!(to(&Case::fencing(), &[B]), Err(Declined::UnderWay(Stage::Fencing)));
+}
+
+#[test]
+fn an_heir_follows_with_the_whole_log_or_not_at_all() {
+    let mut case = Case::fencing();
+    case.record.heir = Some(C);
+    *case.of(A) = MemberFacts { stopped: Some(BEGUN), ..member(A, 1000) };
+    assert_eq!(case.choice().to, A, "C lacks something, and nobody asked for B");
+    *case.of(C) = member(C, 1000);
+    let choice = case.choice();
+    assert_eq!((choice.to, choice.planned, choice.proof, choice.loss), (C, true, Proof::ConfirmedStop, Loss::Nothing));
+    case.answer(A).runs = Runs::Nothing;
+    assert_eq!(case.phase(), Phase::Blocked(Obstacle::TooFewRead { read: 0, needed: 1, silent: set(&[A]) }));
+    case.of(A).health = Health::Down;
+    assert!(matches!(case.choice(), Choice { planned: false, loss: Loss::Bounded { .. }, .. }), "a failover now");
+}
+
+#[test]
+fn while_automation_is_paused_a_person_begins_the_failover() {
+    let case = Case { paused: true, ..Case::new(Phase::Steady) };
+    assert_eq!(case.step().record, None);
+    let record = case.grant(Wish::Promote { among: None, loss: Some(LossBound::Whatever) }).unwrap();
+    assert_eq!((record.phase, record.glass), (Phase::Fencing, None), "no loss is accepted before it can be named");
+    assert_eq!(Case { paused: true, ..Case::fencing() }.phase(), Phase::Promoting(B));
+}
+
+#[test]
+fn a_person_unblocks_by_accepting_the_loss() {
+    let mut case = Case::fencing();
+    case.alive = Some(Wall(71_000));
+    case.record.phase = case.phase();
+    let with = |loss| case.grant(Wish::Promote { among: Some(set(&[C])), loss });
+    assert!(matches!(with(None), Err(Declined::Obstacle(_))));
+    assert!(matches!(with(Some(LossBound::UpTo(Millis(15_000)))), Err(Declined::Obstacle(_))));
+    let loss = Some(LossBound::UpTo(Millis(30_000)));
+    assert_eq!(with(loss).map(|record| (record.phase, record.glass)), Ok((Phase::Promoting(C), loss)));
+}
+
+#[test]
+fn a_person_vouches_for_the_unheard_alone() {
+    let mut case = Case::new(Phase::Steady);
+    assert_eq!(case.grant(Wish::Vouch(set(&[A]))), Err(Declined::NotMissed(set(&[A]))));
+    (case.store, case.of(C).answer) = (Incarnation(2), None);
+    case.record.phase = case.phase();
+    assert_eq!(case.grant(Wish::Vouch(set(&[A, B]))), Err(Declined::NotMissed(set(&[B]))));
+    assert_eq!(case.grant(Wish::Vouch(set(&[A]))), Err(Declined::Obstacle(Obstacle::Unheard(set(&[C])))));
+    let record = case.grant(Wish::Vouch(set(&[A, C]))).unwrap();
+    assert_eq!((record.phase, record.roster.members), (Phase::Fencing, set(&[B])));
 }

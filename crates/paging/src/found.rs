@@ -16,7 +16,7 @@ pub(crate) struct Key {
 }
 
 /// All that stands, each with a sentence.
-pub(crate) fn found(model: &Model, now: Now) -> BTreeMap<Key, String> {
+pub(crate) fn found(model: &Model, databases: &[String], now: Now) -> BTreeMap<Key, String> {
     let mut all = BTreeMap::new();
     let mut tell = |rule, labels: Vec<(&'static str, String)>, words: String| {
         all.insert(Key { rule, labels: labels.into_iter().collect() }, words);
@@ -38,6 +38,9 @@ pub(crate) fn found(model: &Model, now: Now) -> BTreeMap<Key, String> {
         StoreState::Older { words } => {
             tell("TidegateStoreNotWell", vec![], format!("the store has gone back: {words}"));
         }
+    }
+    if !databases.is_empty() {
+        tell("TidegateDatabaseDown", vec![], databases.join("; "));
     }
     if model.nobody_drives() {
         tell("TidegateNoDriver", vec![], "none of the Tidegate servers drives".to_owned());

@@ -151,11 +151,12 @@ impl Paging {
         )
     }
 
-    /// Tells every Alertmanager what stands in the newest picture, for as long as the program runs.
+    /// Tells every Alertmanager what stands in the newest picture, for as long as the program runs. Beside the picture
+    /// comes a sentence for each database that takes no writes.
     ///
     /// # Errors
     /// When the shipped rules cannot be read.
-    pub async fn run(self: Arc<Self>, model: impl Fn() -> Option<Arc<Model>>) -> Result<()> {
+    pub async fn run(self: Arc<Self>, model: impl Fn() -> Option<(Arc<Model>, Vec<String>)>) -> Result<()> {
         if self.lines.is_empty() {
             // Nobody is to be told; a part of the server that ended would end the server.
             return std::future::pending().await;
@@ -171,8 +172,8 @@ impl Paging {
         loop {
             looks.tick().await;
             let now = (self.clock)();
-            if let Some(model) = model() {
-                board.see(found(&model, now), now);
+            if let Some((model, databases)) = model() {
+                board.see(found(&model, &databases, now), now);
             }
             let next = board.alerts(now.mono);
             out.send_if_modified(|held| {

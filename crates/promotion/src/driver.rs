@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use tidegate_domain::{Health, Incarnation, Jurisdiction, MemberId, MilliRps, Millis, Mono, Record, Sample, Wall};
 use tidegate_kernel::promote::{
-    Answer, BreakGlass, Facts, Limits, MemberFacts, Proxies, Signs, Standing, Step, Times, Watch, step, verdict,
+    Answer, BreakGlass, Facts, Limits, MemberFacts, Proxies, Question, Signs, Standing, Step, Times, Watch, verdict,
 };
 
 /// Whoever has not read the record for so long has seen no renewals either, and begins to wait for one anew.
@@ -40,6 +40,8 @@ pub struct Known {
     pub proxies: Proxies,
     /// The loss that a person accepts.
     pub glass: Option<BreakGlass>,
+    /// People have switched safety moves off.
+    pub paused: bool,
 }
 
 /// What an agent said, and when.
@@ -47,6 +49,8 @@ pub struct Known {
 struct Heard {
     answer: Answer,
     alive: Option<Wall>,
+    /// Since when it has told of a stop under this stamp.
+    stopped: Option<Mono>,
 }
 
 /// The newest word of a primary in its record, and when it was read first.
@@ -100,7 +104,10 @@ impl Driver {
     pub fn heard(&mut self, member: MemberId, answer: Answer, alive: Option<Wall>) {
         let newer = self.heard.get(&member).is_none_or(|heard| heard.answer.asked <= answer.asked);
         if newer {
-            self.heard.insert(member, Heard { answer, alive });
+            let before = self.heard.get(&member).filter(|heard| heard.answer.seen == answer.seen);
+            let stopped =
+                answer.tells_of_a_stop().then(|| before.and_then(|heard| heard.stopped).unwrap_or(answer.heard));
+            self.heard.insert(member, Heard { answer, alive, stopped });
             self.unanswered.remove(&member);
         }
     }
@@ -131,27 +138,42 @@ impl Driver {
         let heard = self.answer(member).map(|answer| answer.heard);
         let silent = now.since(self.awake.max(heard.max(renewed).unwrap_or_default()));
         let unanswered = self.unanswered.get(&member).copied().unwrap_or_default();
-        verdict(place, Signs { serves, unanswered, silent })
+        let without = self.answer(member).filter(|answer| !answer.leased);
+        let unleased = without.map_or(Millis(0), |a| a.asked.since(self.awake.max(renewed.unwrap_or_default())));
+        verdict(place, Signs { serves, unanswered, silent, unleased })
     }
 
     /// The next step, or none.
     #[must_use]
     pub fn step(&self, record: &Record, store: Incarnation, known: &Known, now: Mono) -> Step {
+        self.ask(record, store, known, now, |question| question.step())
+    }
+
+    /// Puts all that is known before the kernel: for a person's wish, or an outlook.
+    pub fn ask<T>(
+        &self,
+        record: &Record,
+        store: Incarnation,
+        known: &Known,
+        now: Mono,
+        ask: impl FnOnce(Question) -> T,
+    ) -> T {
         let members: Vec<MemberFacts> = known.members.iter().map(|seen| self.facts(record, *seen, now)).collect();
         let alive = self.alive();
-        let Known { members: _, load, proxies, glass } = known;
+        let Known { members: _, load, proxies, glass, paused } = known;
         // Where no proxy is configured there is nobody to wait for.
         let proxies = if proxies.all == 0 { Proxies { stamp: record.stamp, ..*proxies } } else { *proxies };
-        let facts = Facts { store, members: &members, load: *load, alive, proxies, glass: *glass };
+        let facts = Facts { store, members: &members, load: *load, alive, proxies, glass: *glass, paused: *paused };
         let watch = self.watch.unwrap_or_else(|| Watch::begin(record, store, now));
-        step(record, watch, &facts, &self.times, &self.limits, now)
+        ask(Question::new(record, watch, &facts, &self.times, &self.limits, now))
     }
 
     fn facts(&self, record: &Record, seen: Seen, now: Mono) -> MemberFacts {
         let Seen { id, place, permitted, health, capacity, destroyed } = seen;
         let (answer, health) = (self.answer(id), self.health(record, id, health, now));
         let silent: Millis = now.since(answer.map_or(self.begun, |answer| answer.heard));
-        MemberFacts { id, place, permitted, health, capacity, silent, destroyed, answer }
+        let stopped = self.heard.get(&id).and_then(|heard| heard.stopped);
+        MemberFacts { id, place, permitted, health, capacity, silent, destroyed, answer, stopped }
     }
 }
 
@@ -176,6 +198,9 @@ mod tests {
             sync: SyncMode { quorum: 1, of: Members::only(B) },
             fenced_by: FencedBy::Lease,
             glass: None,
+            heir: None,
+            choice: None,
+            peak_rate: 0,
         }
     }
     fn answer(asked: Mono) -> Answer {
@@ -214,6 +239,12 @@ mod tests {
         driver.heard(B, answer(now), None);
         driver.heard(B, answer(Mono(5)), None);
         assert_eq!(driver.facts(&fencing(), seen, now).answer, Some(answer(now)));
+        driver.heard(B, answer(now + Millis(50)), None);
+        assert_eq!(
+            driver.facts(&fencing(), seen, now).stopped,
+            Some(answer(now).heard),
+            "a stop counts from the first word of it"
+        );
     }
 
     #[test]
@@ -234,8 +265,7 @@ mod tests {
             assert_eq!(at(&mut driver, ms, true), Health::Healthy, "its agent is out of reach, and it renews");
         }
         assert_eq!(at(&mut driver, 6400, false), Health::Healthy);
-        assert_eq!(at(&mut driver, 6900, false), Health::Healthy);
-        assert_eq!(at(&mut driver, 7000, false), Health::Down);
+        assert_eq!(at(&mut driver, 6500, false), Health::Down);
         // The store was away: nobody could have renewed.
         assert_eq!(at(&mut driver, 19_000, false), Health::Healthy);
         driver.heard(primary, answer(Mono(0) + Millis(19_100)), None);

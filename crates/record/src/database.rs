@@ -3,8 +3,8 @@
 use crate::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
 use crate::scalars::{health, health_out, jurisdiction};
 use tidegate_domain::{
-    Epoch, FencedBy, Incarnation, LossBound, Lsn, MemberId, Members, MilliRps, Millis, Obstacle, Phase, Position,
-    Record, Refusal, Roster, Sample, Stamp, SyncMode, Wall,
+    Choice, Epoch, FencedBy, Incarnation, Loss, LossBound, Lsn, MemberId, Members, MilliRps, Millis, Obstacle, Phase,
+    Position, Proof, Record, Refusal, Roster, Sample, Stamp, SyncMode, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -32,7 +32,8 @@ fn member(field: &'static str, number: u32) -> Result<MemberId, RecordError> {
 impl Wire for Record {
     type Msg = w::Database;
     fn to_wire(&self) -> w::Database {
-        let Self { stamp, phase, primary, tried, roster, sample, sync, fenced_by, glass } = self;
+        let Self { stamp, phase, primary, tried, roster, sample, sync, fenced_by, glass, heir, choice, peak_rate } =
+            self;
         let Roster { members, acknowledged, leaving } = roster;
         let SyncMode { quorum, of } = sync;
         w::Database {
@@ -48,6 +49,9 @@ impl Wire for Record {
             sync_of: of.bits(),
             fenced_by_routes: *fenced_by == FencedBy::Routes,
             glass: glass.as_ref().map(Wire::to_wire),
+            heir: heir.map(|m| u32::from(m.0)),
+            choice: choice.as_ref().map(Wire::to_wire),
+            peak_rate: *peak_rate,
         }
     }
     fn from_wire(msg: w::Database) -> Result<Self, RecordError> {
@@ -64,6 +68,9 @@ impl Wire for Record {
             sync_of,
             fenced_by_routes,
             glass,
+            heir,
+            choice,
+            peak_rate,
         } = msg;
         Ok(Self {
             stamp: need("database.stamp", stamp)?,
@@ -79,7 +86,72 @@ impl Wire for Record {
             sync: SyncMode { quorum: narrow("database.sync_quorum", sync_quorum)?, of: Members::of_bits(sync_of) },
             fenced_by: if fenced_by_routes { FencedBy::Routes } else { FencedBy::Lease },
             glass: glass.map(Wire::from_wire).transpose()?,
+            heir: heir.map(|m| member("database.heir", m)).transpose()?,
+            choice: choice.map(Wire::from_wire).transpose()?,
+            peak_rate,
         })
+    }
+}
+
+impl Wire for Choice {
+    type Msg = w::Promotion;
+    fn to_wire(&self) -> w::Promotion {
+        use w::promotion::{Loss as L, Proof as P};
+        let Self { epoch, from, to, planned, proof, loss, passed_over } = self;
+        w::Promotion {
+            epoch: epoch.0,
+            from: from.map(|m| u32::from(m.0)),
+            to: u32::from(to.0),
+            planned: *planned,
+            proof: Some(match proof {
+                Proof::ConfirmedStop => P::ConfirmedStop(w::Nothing {}),
+                Proof::LeaseWaitedOut => P::LeaseWaitedOut(w::Nothing {}),
+                Proof::RoutesCut => P::RoutesCut(w::Nothing {}),
+            }),
+            loss: Some(match *loss {
+                Loss::Nothing => L::Nothing(w::Nothing {}),
+                Loss::Bounded { safe_until, span, bytes } => {
+                    L::Bounded(w::BoundedLoss { safe_until: safe_until.0, span_ms: span.0, bytes })
+                }
+                Loss::Unknown => L::Unknown(w::Nothing {}),
+            }),
+            passed_over: all(passed_over),
+        }
+    }
+    fn from_wire(msg: w::Promotion) -> Result<Self, RecordError> {
+        use w::promotion::{Loss as L, Proof as P};
+        let w::Promotion { epoch, from, to, planned, proof, loss, passed_over } = msg;
+        Ok(Self {
+            epoch: Epoch(epoch),
+            from: from.map(|m| member("promotion.from", m)).transpose()?,
+            to: member("promotion.to", to)?,
+            planned,
+            proof: match proof.ok_or_else(|| missing("promotion.proof"))? {
+                P::ConfirmedStop(w::Nothing {}) => Proof::ConfirmedStop,
+                P::LeaseWaitedOut(w::Nothing {}) => Proof::LeaseWaitedOut,
+                P::RoutesCut(w::Nothing {}) => Proof::RoutesCut,
+            },
+            loss: match loss.ok_or_else(|| missing("promotion.loss"))? {
+                L::Nothing(w::Nothing {}) => Loss::Nothing,
+                L::Bounded(w::BoundedLoss { safe_until, span_ms, bytes }) => {
+                    Loss::Bounded { safe_until: Wall(safe_until), span: Millis(span_ms), bytes }
+                }
+                L::Unknown(w::Nothing {}) => Loss::Unknown,
+            },
+            passed_over: all_back(passed_over)?,
+        })
+    }
+}
+
+impl Wire for (MemberId, Vec<Refusal>) {
+    type Msg = w::Judged;
+    fn to_wire(&self) -> w::Judged {
+        let (member, against) = self;
+        w::Judged { member: u32::from(member.0), against: all(against) }
+    }
+    fn from_wire(msg: w::Judged) -> Result<Self, RecordError> {
+        let w::Judged { member: number, against } = msg;
+        Ok((member("judged.member", number)?, all_back(against)?))
     }
 }
 
@@ -162,13 +234,7 @@ impl Wire for Obstacle {
             Self::TooFewRead { read, needed, silent } => {
                 K::TooFewRead(w::TooFewRead { read: *read, needed: *needed, silent: silent.bits() })
             }
-            Self::NoCandidate(all) => {
-                let judged = |(m, against): &(MemberId, Vec<Refusal>)| w::Judged {
-                    member: u32::from(m.0),
-                    against: self::all(against),
-                };
-                K::NoCandidate(w::NoCandidate { judged: all.iter().map(judged).collect() })
-            }
+            Self::NoCandidate(judged) => K::NoCandidate(w::NoCandidate { judged: all(judged) }),
         };
         w::Obstacle { kind: Some(kind) }
     }
@@ -180,12 +246,7 @@ impl Wire for Obstacle {
             K::TooFewRead(w::TooFewRead { read, needed, silent }) => {
                 Self::TooFewRead { read, needed, silent: Members::of_bits(silent) }
             }
-            K::NoCandidate(w::NoCandidate { judged }) => {
-                let judged = judged.into_iter().map(|w::Judged { member: number, against }| {
-                    Ok((member("judged.member", number)?, all_back(against)?))
-                });
-                Self::NoCandidate(judged.collect::<Result<_, RecordError>>()?)
-            }
+            K::NoCandidate(w::NoCandidate { judged }) => Self::NoCandidate(all_back(judged)?),
         })
     }
 }

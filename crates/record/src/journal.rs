@@ -259,6 +259,13 @@ pub enum EventKind {
         /// In words.
         evidence: String,
     },
+    /// A person ordered another primary. Written before the order is carried out; a refusal may still follow.
+    DatabaseOrdered {
+        /// Of which database.
+        database: String,
+        /// As a noun: `a switchover of payroll to pg-b`.
+        order: String,
+    },
     /// A join token was given to a new prober.
     ProberInvited {
         /// For this vantage.
@@ -621,6 +628,9 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
             K::ProberInvited(w::ProberInvited { vantage: vantage.to_string(), until: until.0 })
         }
         EventKind::ProberJoined { vantage } => K::ProberJoined(vantage.to_string()),
+        EventKind::DatabaseOrdered { database, order } => {
+            K::DatabaseOrdered(w::DatabaseOrdered { database: database.clone(), order: order.clone() })
+        }
         EventKind::RampsPaused => K::RampsPaused(w::Nothing {}),
         EventKind::RampsResumed => K::RampsResumed(w::Nothing {}),
         EventKind::RampsAborted => K::RampsAborted(w::Nothing {}),
@@ -628,13 +638,10 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
             K::ApiSaid(w::ApiSaid { provider: provider.to_string(), trouble: *trouble, until: until.0 })
         }
         EventKind::ApiWordEnded { provider } => K::ApiWordEnded(provider.to_string()),
-        EventKind::RolloutMoved { id, to, edge, stage, words } => K::RolloutMoved(w::RolloutMoved {
-            id: *id,
-            to: to.0.to_vec(),
-            edge: edge.clone(),
-            stage: stage_out(*stage),
-            words: words.clone(),
-        }),
+        EventKind::RolloutMoved { id, to, edge, stage, words } => {
+            let (edge, words) = (edge.clone(), words.clone());
+            K::RolloutMoved(w::RolloutMoved { id: *id, to: to.0.to_vec(), edge, stage: stage_out(*stage), words })
+        }
         EventKind::TermTaken { term } => K::TermTaken(*term),
         EventKind::Started { version } => K::Started(version.clone()),
     }
@@ -685,6 +692,7 @@ fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
             EventKind::ProberInvited { vantage: name("event.vantage", &vantage)?, until: Wall(until) }
         }
         K::ProberJoined(vantage) => EventKind::ProberJoined { vantage: name("event.vantage", &vantage)? },
+        K::DatabaseOrdered(w::DatabaseOrdered { database, order }) => EventKind::DatabaseOrdered { database, order },
         K::RampsPaused(w::Nothing {}) => EventKind::RampsPaused,
         K::RampsResumed(w::Nothing {}) => EventKind::RampsResumed,
         K::RampsAborted(w::Nothing {}) => EventKind::RampsAborted,

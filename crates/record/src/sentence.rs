@@ -133,6 +133,7 @@ impl Event {
                 format!("{who} made a join token for vantage {vantage}{}", until(Some(*end)))
             }
             EventKind::ProberJoined { vantage } => format!("vantage {vantage} was let in by its join token"),
+            EventKind::DatabaseOrdered { database: _, order } => format!("{who} ordered {order}"),
             EventKind::RampsPaused => format!("{who} paused the ramps"),
             EventKind::RampsResumed => format!("{who} resumed the ramps"),
             EventKind::RampsAborted => format!("{who} aborted the running ramps"),

@@ -177,6 +177,7 @@ fn golden_bytes_of_before() {
             "named" => encode_named_intents(&decode_named_intents(&old).unwrap()),
             "committed" => encode_committed_plan(&decode_committed_plan(&old).unwrap()),
             "entry" => encode_entry(&decode_entry(&old).unwrap()),
+            "database" => encode_database(&decode_database(&old).unwrap()),
             other => panic!("{other} is not read here"),
         };
         assert_eq!(again, old, "{name}");

@@ -1,20 +1,18 @@
-//! PostgreSQL's data folder: what it is told by files, how a member follows another, and how it is made from another's.
+//! PostgreSQL's data folder: what it is told by files.
 //!
-//! Owns `tidegate.conf`, which `postgresql.conf` is made to include. Refuses to delete anybody's data: a folder that can neither follow nor
-//! be rewound stays as it is, and the log says so.
+//! Owns `tidegate.conf`, which `postgresql.conf` is made to include.
 
 use super::seals::write;
 use std::fs;
 use std::io::{self, Error};
 use std::path::{Path, PathBuf};
 use tidegate_domain::Epoch;
-use tokio::process::Command;
 
 const OWN: &str = "tidegate.conf";
 const INCLUDE: &str = "include_if_exists = 'tidegate.conf'";
-/// There while the folder may hold writes that no other member has: since it was a primary, until it was rewound.
-const LED: &str = "tidegate.led";
-const STANDBY: &str = "standby.signal";
+/// There while the folder may hold writes that no other member has: since it was a primary, until it follows or was rewound.
+pub(super) const LED: &str = "tidegate.led";
+pub(super) const STANDBY: &str = "standby.signal";
 /// Log that a primary keeps for standbys that are away: who comes back later is copied anew.
 const KEPT: &str = "1GB";
 /// Named where writes must wait and there is nobody to wait for yet. No standby is called so.
@@ -45,6 +43,8 @@ pub struct Leader {
 pub struct Folder {
     /// `PGDATA`.
     pub data: PathBuf,
+    /// The agent's own folder: for what must outlive a rewind.
+    pub state: PathBuf,
     /// PostgreSQL's programs.
     pub bin: PathBuf,
     /// This member's name, by which the primary knows it.
@@ -107,54 +107,12 @@ impl Folder {
                 "{shown} holds no database: `initdb` makes one, before `replica-agent found`"
             )));
         }
+        self.is_whole()?;
         self.lead()?;
-        match fs::remove_file(self.data.join(STANDBY)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        remove(&self.data.join(STANDBY))
     }
 
-    /// To start as a standby of `leader`, or of nobody yet. Takes as long as a copy of the database where there is none.
-    ///
-    /// # Errors
-    /// In words for people. It may be tried again.
-    pub async fn to_standby(&self, leader: Option<&Leader>) -> io::Result<()> {
-        match leader {
-            Some(leader) if !self.exists() => self.copy(leader).await?,
-            Some(leader) if self.has_led() => self.rewind(leader).await?,
-            None if !self.exists() => return Err(Error::other("there is no primary yet to copy the database from")),
-            Some(_) | None => {}
-        }
-        write(&self.data.join(STANDBY), "")
-    }
-
-    async fn copy(&self, leader: &Leader) -> io::Result<()> {
-        tracing::info!(from = leader.replication, "the database is copied from its primary");
-        let mut command = Command::new(self.bin.join("pg_basebackup"));
-        command.arg("-D").arg(&self.data).args(["--wal-method=stream", "--checkpoint=fast", "--no-password", "-d"]);
-        self.run(command.arg(self.conninfo(&leader.replication, None))).await?;
-        // what came along is the primary's own
-        remove(&self.data.join(LED))
-    }
-
-    async fn rewind(&self, leader: &Leader) -> io::Result<()> {
-        tracing::info!(to = leader.writer, "what this member alone wrote is taken back");
-        let mut command = Command::new(self.bin.join("pg_rewind"));
-        command.arg("-D").arg(&self.data).arg("--source-server");
-        self.run(command.arg(self.conninfo(&leader.writer, Some("postgres")))).await?;
-        remove(&self.data.join(LED))
-    }
-
-    async fn run(&self, command: &mut Command) -> io::Result<()> {
-        let output = command.kill_on_drop(true).output().await?;
-        if output.status.success() {
-            return Ok(());
-        }
-        let words = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
-        Err(Error::other(format!("{}: {words}", command.as_std().get_program().display())))
-    }
-
-    fn conninfo(&self, address: &str, database: Option<&str>) -> String {
+    pub(super) fn conninfo(&self, address: &str, database: Option<&str>) -> String {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
         let host = host.trim_matches(['[', ']']);
         let Login { user, passfile, sslmode } = &self.login;
@@ -186,7 +144,7 @@ impl Folder {
             "# Written by replica-agent at every change.\n\
              synchronous_standby_names = {}\n\
              primary_conninfo = {}\n\
-             wal_retrieve_retry_interval = 250ms\n\
+             wal_retrieve_retry_interval = 100ms\n\
              wal_receiver_timeout = 5s\n\
              wal_keep_size = {KEPT}\n",
             quoted(standbys),
@@ -225,7 +183,7 @@ impl Folder {
     }
 }
 
-fn remove(path: &Path) -> io::Result<()> {
+pub(super) fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         done => done,
@@ -238,7 +196,7 @@ mod tests {
 
     fn folder(data: &Path) -> Folder {
         let login = Login { user: "o'brien".to_owned(), passfile: None, sslmode: "disable".to_owned() };
-        Folder { data: data.to_owned(), bin: PathBuf::new(), name: "pg-a".to_owned(), login }
+        Folder { data: data.to_owned(), state: PathBuf::new(), bin: PathBuf::new(), name: "pg-a".to_owned(), login }
     }
 
     #[test]

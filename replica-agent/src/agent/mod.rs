@@ -3,10 +3,12 @@
 //! Owns the line to the guard, to the store, to other agents and to PostgreSQL. Refuses to do anything that the machine did not ask for,
 //! but what makes a standby follow.
 
+mod diverged;
 mod folder;
 mod link;
 mod promote;
 mod pulse;
+mod rejoin;
 mod seals;
 mod service;
 mod shell;
@@ -23,12 +25,13 @@ use crate::guard::News;
 use folder::standby_names;
 use link::{Heard, Link};
 use pulse::pulse;
+use rejoin::Fate;
 use shell::Shell;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_config::Database;
-use tidegate_domain::{MemberId, Members, Mono, SyncMode};
+use tidegate_domain::{MemberId, Members, Mono, Stamp, SyncMode};
 use tidegate_failover::wire::Order;
 use tidegate_failover::{Agents, Kept, KeptError, Ledger};
 use tidegate_kernel::promote::Times;
@@ -109,6 +112,8 @@ pub(super) enum Input {
     Claimed(Mono, Result<Kept, KeptError>),
     /// The folder is ready to start as a standby's, or why not.
     Prepared(io::Result<()>),
+    /// Whether the standby here can follow the primary of this stamp.
+    Compared(Stamp, Fate),
 }
 
 /// An agent that has begun. All of it ends when this is dropped.

@@ -37,12 +37,16 @@ impl DatabaseAgent for Service {
     async fn ask(&self, request: Request<AgentAsked>) -> Result<Response<AgentTold>, Status> {
         expect(proven(&request).as_deref(), Part::Server, None).map_err(Status::permission_denied)?;
         let order = asked(request.into_inner(), self.me.address()).map_err(Status::invalid_argument)?;
+        if order == Order::Checkpoint {
+            let written = async { self.sql.connect().await?.tell("checkpoint").await };
+            written.await.map_err(Status::unavailable)?;
+        }
         let word = self.put(|reply| Input::Asked(order, reply)).await?;
         let replica = match order {
             _ if word.primary => Ok(None),
             // only what is asked under a fence decides anything
-            Order::Seal(_) => self.sql.settled().await,
-            Order::Hear | Order::Promote(_) => match self.sql.connect().await {
+            Order::Seal(_) | Order::HandOver(_) => self.sql.settled().await,
+            Order::Hear | Order::Checkpoint | Order::Promote(_) => match self.sql.connect().await {
                 Ok(line) => line.replica().await,
                 Err(why) => Err(why),
             },

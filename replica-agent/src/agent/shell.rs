@@ -5,6 +5,7 @@
 use super::folder::Leader;
 use super::link::{Heard, Link};
 use super::promote::promote;
+use super::rejoin::Fate;
 use super::{Input, Parts};
 use crate::clock;
 use crate::gate::Desk;
@@ -13,19 +14,23 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{Members, Mono, Phase, SyncMode};
+use tidegate_domain::{Members, Mono, Phase, Stamp, SyncMode};
 use tidegate_failover::wire::Order;
 use tidegate_failover::{Kept, KeptError, Ledger};
 use tidegate_promotion::agent::{Agent, Call, Effect, Event, Postgres, Word};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The longest time between two looks at the clock: timers stand still while the machine sleeps.
 const LOOK: Duration = Duration::from_millis(100);
 /// A record that nobody asked for is read again after this; while a failover is under way, after a part of it.
 const READ: Duration = Duration::from_secs(1);
 const READ_SOON: Duration = Duration::from_millis(100);
+/// And while a new primary is about to serve, whose writes may wait for this member.
+const READ_NOW: Duration = Duration::from_millis(20);
+/// Between two comparisons of the standby here with its primary.
+const COMPARE: Duration = Duration::from_secs(1);
 /// After a PostgreSQL could not be started.
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -50,6 +55,8 @@ pub(super) struct Shell {
     is_stopping: bool,
     /// The folder is made ready for a standby.
     is_preparing: bool,
+    /// When the standby is compared with its primary next; none while it is.
+    compare_at: Option<Instant>,
     /// Until when the guard lets a primary run.
     until: Mono,
     /// For whom PostgreSQL was told to wait.
@@ -82,6 +89,7 @@ impl Shell {
             is_reading: false,
             is_stopping: false,
             is_preparing: false,
+            compare_at: Some(Instant::now()),
             until: Mono(0),
             promotion: None,
             jobs: JoinSet::new(),
@@ -97,9 +105,12 @@ impl Shell {
     ) {
         self.todo.extend(effects);
         self.work().await;
+        let mut ticked = Instant::now();
         loop {
             let now = clock::now();
             let left = self.machine.deadline(now).map_or(LOOK, |at| Duration::from_nanos(at.0.saturating_sub(now.0)));
+            // Counted from the last tick: questions that come faster must not put it off.
+            let due = (Instant::now() + left).min(ticked + LOOK.min(self.reads_every()));
             tokio::select! {
                 news = heard.recv() => match news {
                     Some(news) => self.hear(news).await,
@@ -107,7 +118,10 @@ impl Shell {
                 },
                 Some(input) = given.recv() => self.take(input).await,
                 Some(_) = self.jobs.join_next() => {}
-                () = sleep(left.min(LOOK)) => self.tick().await,
+                () = sleep_until(due) => {
+                    ticked = Instant::now();
+                    self.tick().await;
+                }
             }
         }
     }
@@ -129,11 +143,19 @@ impl Shell {
         let alone = self.machine.lease.is_some() && self.sync.of.len() < u32::from(self.sync.quorum);
         let awaited = comes || alone;
         self.awaited.send_if_modified(|before| std::mem::replace(before, awaited) != awaited);
-        // Standbys follow a new primary as soon as there is one.
-        let calm = self.known.as_ref().is_some_and(|kept| kept.record.phase == Phase::Steady);
-        let sealed = self.known.as_ref().is_some_and(|kept| kept.record.stamp != self.machine.seen);
-        if self.read_at.elapsed() >= if calm && !sealed { READ } else { READ_SOON } {
+        if self.read_at.elapsed() >= self.reads_every() {
             self.read();
+        }
+    }
+
+    /// Standbys follow a new primary as soon as there is one.
+    fn reads_every(&self) -> Duration {
+        let Some(Kept { record, .. }) = &self.known else { return READ_SOON };
+        match record.phase {
+            Phase::Promoting(_) => READ_NOW,
+            Phase::Fencing if record.heir.is_some() => READ_NOW,
+            Phase::Steady | Phase::Routing | Phase::Rebuilding if record.stamp == self.machine.seen => READ,
+            Phase::Steady | Phase::Routing | Phase::Rebuilding | Phase::Fencing | Phase::Blocked(_) => READ_SOON,
         }
     }
 
@@ -167,7 +189,8 @@ impl Shell {
             Input::Asked(order, reply) => {
                 self.askers.push(reply);
                 match order {
-                    Order::Hear => self.work().await,
+                    Order::Hear | Order::Checkpoint => self.work().await,
+                    Order::HandOver(stamp) => self.handle(Event::HandOver(stamp)).await,
                     Order::Seal(stamp) => self.handle(Event::Seal(stamp)).await,
                     Order::Promote(stamp) => self.handle(Event::Promote(stamp)).await,
                 }
@@ -190,6 +213,7 @@ impl Shell {
             // the record says more than the refusal
             Input::Claimed(_, Err(KeptError::Denied(_) | KeptError::Overtaken)) => self.read(),
             Input::Claimed(_, Err(error)) => tracing::warn!("the lease is not renewed: {error}"),
+            Input::Compared(stamp, fate) => self.rejoin(stamp, fate),
             Input::Prepared(done) => {
                 self.is_preparing = false;
                 match done {
@@ -215,15 +239,45 @@ impl Shell {
         self.handle(Event::Recorded(standing)).await;
         let primary = standing.primary.and_then(|id| self.parts.me.database.member(id));
         self.desk.name_primary(primary.map(|member| format!("{} at {}", member.name, member.writer)));
-        if self.machine.postgres != Postgres::Standby || self.is_preparing || self.is_stopping {
+        // In a switchover it stays with the old primary, whose log is still coming.
+        if self.is_standby() && !standing.handover {
+            self.tell();
+            self.compare(standing.stamp);
+        }
+    }
+
+    fn is_standby(&self) -> bool {
+        self.machine.postgres == Postgres::Standby && !self.is_preparing && !self.is_stopping
+    }
+
+    fn compare(&mut self, stamp: Stamp) {
+        let Some(leader) = self.leader() else { return };
+        if self.compare_at.take_if(|at| *at <= Instant::now()).is_some() {
+            let (folder, sql, inputs) = (self.parts.folder.clone(), self.parts.sql.clone(), self.inputs.clone());
+            self.jobs.spawn(async move {
+                // It may have been told of this primary just now, and mostly follows by itself.
+                sleep(COMPARE / 2).await;
+                let fate = tokio::time::timeout(COMPARE * 10, folder.compare(&sql, &leader)).await;
+                let _ = inputs.send(Input::Compared(stamp, fate.ok().flatten().unwrap_or(Fate::Waits))).await;
+            });
+        }
+    }
+
+    fn rejoin(&mut self, stamp: Stamp, fate: Fate) {
+        self.compare_at = Some(Instant::now() + COMPARE);
+        if stamp != self.machine.seen || !self.is_standby() {
             return;
         }
-        if self.leader().is_some() && self.parts.folder.has_led() {
-            tracing::info!("this member wrote what the new primary may not have: it is stopped to be rewound");
-            self.is_stopping = true;
-            return self.guard.order(ToGuard::ShutDown);
+        match (self.parts.folder.mark(fate), fate) {
+            (Err(error), _) => {
+                tracing::error!(?fate, "the disk does not take what is to become of this standby: {error}")
+            }
+            (Ok(()), Fate::Follows | Fate::Waits) => {}
+            (Ok(()), Fate::Rewind | Fate::Copy) => {
+                tracing::warn!(?fate, "this standby cannot follow the primary as it is, and is stopped");
+                self.shut_down();
+            }
         }
-        self.tell();
     }
 
     /// Whom to follow now, by the record.
@@ -259,6 +313,11 @@ impl Shell {
         }
     }
 
+    fn shut_down(&mut self) {
+        self.is_stopping = true;
+        self.guard.order(ToGuard::ShutDown);
+    }
+
     fn allow(&mut self, until: Mono) {
         self.until = self.until.max(until);
         self.guard.order(ToGuard::Allow(until));
@@ -292,6 +351,7 @@ impl Shell {
             // the gate was shown it
             Effect::Cut => {}
             Effect::Stop => self.stop(),
+            Effect::ShutDown => self.shut_down(),
             Effect::Read => self.read(),
             Effect::StartStandby => self.start_standby(),
             Effect::StartPrimary => match self.parts.folder.to_primary() {

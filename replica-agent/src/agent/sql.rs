@@ -12,10 +12,12 @@ use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
 /// For an answer. A PostgreSQL whose disk stands still is given the time that a lease has.
 const ANSWER: Duration = Duration::from_secs(3);
-/// Between two readings of a standby's position: its receiver may still be emptying its socket.
-const SETTLES: Duration = Duration::from_millis(100);
+/// Between two readings of a standby's position.
+const READING: Duration = Duration::from_millis(20);
+/// So many equal ones show that its receiver has emptied its socket.
+const SETTLED: usize = 5;
 /// Readings until a position counts though it still grows.
-const READINGS: usize = 5;
+const READINGS: usize = 20;
 
 /// Waits for nobody itself: a primary without standbys must still show that it lives.
 const PREPARE: &str = "set synchronous_commit = local; set client_min_messages = warning; \
@@ -29,6 +31,21 @@ const STANDBYS: &str = "select pg_is_in_recovery()::text, pg_current_wal_flush_l
 const REPLICA: &str = "select pg_last_wal_receive_lsn()::text, pg_last_wal_replay_lsn()::text, \
     (select system_identifier::text from pg_control_system()), \
     (select max(left(name, 8)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$') where pg_is_in_recovery()";
+/// The wait events are those of the manual's section 28.2.3.
+const RECOVERY: &str = "select exists (select from pg_stat_wal_receiver where status = 'streaming'), \
+    exists (select from pg_stat_activity where backend_type = 'startup' \
+        and wait_event in ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream'))";
+
+/// What a standby is busy with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Recovery {
+    /// It receives a primary's log.
+    Streams,
+    /// It works through what it has.
+    Replays,
+    /// It has replayed all, and gets no more.
+    Starves,
+}
 
 /// What went wrong, for people.
 pub(super) type Trouble = String;
@@ -87,8 +104,17 @@ impl Reading {
 
 impl Sql {
     pub(super) async fn connect(&self) -> Result<Line, Trouble> {
+        self.connect_to("postgres").await
+    }
+
+    /// Runs statements in one transaction in `database`.
+    pub(crate) async fn run_in(&self, database: &str, statements: &str) -> Result<(), Trouble> {
+        self.connect_to(database).await?.tell(statements).await
+    }
+
+    async fn connect_to(&self, database: &str) -> Result<Line, Trouble> {
         let mut config = Config::new();
-        config.host_path(&self.run).user(&self.role).dbname("postgres").application_name("replica-agent");
+        config.host_path(&self.run).user(&self.role).dbname(database).application_name("replica-agent");
         config.connect_timeout(ANSWER);
         let (client, connection) = config.connect(NoTls).await.map_err(|error| trouble(&error))?;
         let mut task = JoinSet::new();
@@ -102,16 +128,22 @@ impl Sql {
     /// How far the standby is that runs here, once it grows no more.
     pub(super) async fn settled(&self) -> Result<Option<Replica>, Trouble> {
         let line = self.connect().await?;
-        let mut last = line.replica().await?;
-        for _ in 1..READINGS {
-            sleep(SETTLES).await;
+        let (mut last, mut equal) = (None, 0);
+        for _ in 0..READINGS {
+            let recovery = line.recovery().await?;
             let next = line.replica().await?;
-            if next == last {
+            if recovery == Recovery::Starves {
+                return Ok(next);
+            }
+            equal = if next == last { equal + 1 } else { 0 };
+            last = next;
+            if equal == SETTLED {
                 break;
             }
-            last = next;
+            sleep(READING).await;
         }
-        Ok(last)
+        // One that was started anew knows how much it holds only when it has replayed it: too low a figure would elect another.
+        Ok(last.filter(|replica| replica.received >= replica.replayed))
     }
 
     fn members(&self, standby_names: &str) -> Members {
@@ -154,7 +186,7 @@ impl Sql {
 }
 
 /// `0/65B8A90`.
-fn lsn(text: &str) -> Option<Lsn> {
+pub(super) fn lsn(text: &str) -> Option<Lsn> {
     let (high, low) = text.split_once('/')?;
     let part = |digits| u64::from_str_radix(digits, 16).ok();
     Some(Lsn((part(high)? << 32) | part(low)?))
@@ -183,6 +215,15 @@ impl Line {
             return Ok(false);
         }
         self.ask(PREPARE).await.map(|_| true)
+    }
+
+    pub(super) async fn recovery(&self) -> Result<Recovery, Trouble> {
+        let row = self.ask(RECOVERY).await?.ok_or("no answer")?;
+        Ok(match (row.get(0), row.get(1)) {
+            (Some("t"), _) => Recovery::Streams,
+            (_, Some("t")) => Recovery::Starves,
+            _ => Recovery::Replays,
+        })
     }
 
     pub(super) async fn replica(&self) -> Result<Option<Replica>, Trouble> {

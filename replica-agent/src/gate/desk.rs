@@ -27,8 +27,20 @@ impl Desk {
 
     /// The agent is like this from now on. Sessions that it no longer stands for are closed.
     pub fn show(&self, agent: &Agent) {
-        let whom = |agent: &Agent| (agent.postgres, agent.seen, agent.led, agent.lease.map(|lease| lease.stamp));
+        let whom = |agent: &Agent| {
+            (agent.postgres, agent.seen, agent.led, agent.hands_over, agent.lease.map(|lease| lease.stamp))
+        };
+        let begun = clock::now();
         let before = self.agent.swap(Arc::new(agent.clone()));
+        // Each span is told at its widest, so that an auditor can lay those of all members side by side.
+        if before.lease.map(|lease| lease.stamp) != agent.lease.map(|lease| lease.stamp) {
+            if let Some(lease) = before.lease {
+                tracing::info!(epoch = %lease.stamp.epoch, boottime_ns = lease.until.min(clock::now()).0, "the gate closes");
+            }
+            if let Some(lease) = agent.lease {
+                tracing::info!(epoch = %lease.stamp.epoch, boottime_ns = begun.0, "the gate opens");
+            }
+        }
         if whom(&before) != whom(agent) {
             self.changes.send_modify(|changes| *changes += 1);
         }

@@ -86,8 +86,7 @@ impl Watchman {
                 agent = None;
             }
         }
-        self.cluster.shut_down().await;
-        self.stop().await;
+        self.shut_down().await;
         Ok(())
     }
 
@@ -118,12 +117,18 @@ impl Watchman {
                 self.rule.allow(until);
                 None
             }
-            Order::ShutDown => {
-                self.cluster.shut_down().await;
-                self.stop().await
-            }
+            Order::ShutDown => self.shut_down().await,
             Order::Stop => self.stop().await,
         }
+    }
+
+    /// In order, but no longer than a primary may run: a standby that takes nothing would keep it alive.
+    async fn shut_down(&mut self) -> Option<News> {
+        tokio::select! {
+            () = self.cluster.shut_down() => {}
+            () = due(self.rule) => tracing::warn!("PostgreSQL has not ended in order within its lease"),
+        }
+        self.stop().await
     }
 
     /// Ends every process of this PostgreSQL, and says so only then.

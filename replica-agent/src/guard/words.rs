@@ -11,7 +11,7 @@ pub enum Order {
     Start(Option<Mono>),
     /// It may run as a primary until then. Nothing takes it back but [`Self::Stop`].
     Allow(Mono),
-    /// Let a standby write down what it has, and end: only so can it be rewound.
+    /// Let it write down what it has, send that to its standbys, and end.
     ShutDown,
     /// Stop it at once.
     Stop,

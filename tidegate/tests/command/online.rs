@@ -504,18 +504,16 @@ fn databases() -> Databases {
         phase: phase.to_owned(),
         epoch: 4,
         primary: Some("pg-a".to_owned()),
-        trouble: None,
-        obstacles: Vec::new(),
-        lifted_by: Vec::new(),
-        members: Vec::new(),
+        ..DatabaseLine::default()
     };
     let blocked = DatabaseLine {
         obstacles: vec![ObstacleLine {
             member: Some("pg-b".to_owned()),
             why: "lacks the last 12.0 s (limit 10.0 s)".to_owned(),
             lift: "the old primary comes back".to_owned(),
+            runbook: "blocked-lag".to_owned(),
         }],
-        lifted_by: vec!["member 1: the old primary comes back".to_owned()],
+        lifted_by: vec!["pg-b: the old primary comes back".to_owned()],
         members: vec![member("pg-a", 0, "unheard"), member("pg-b", 1, "standby")],
         ..database("payroll", "blocked")
     };

@@ -87,6 +87,7 @@ pub(crate) type Answered<T> = Result<Json<T>, Refused>;
         writes::drain_state,
         writes::automation,
         writes::ramp,
+        writes::database,
         writes::provider_api,
         writes::reload,
         rollouts::standing,
@@ -113,6 +114,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/members", get(reads::members))
         .route("/v1/edges", get(reads::edges))
         .route("/v1/databases", get(reads::databases))
+        .route("/v1/databases/{name}/orders", post(writes::database))
         .route("/v1/splits", get(reads::splits))
         .route("/v1/plan", get(reads::what_if))
         .route("/v1/checks", get(checks::checks))
@@ -169,7 +171,7 @@ async fn metrics(State(app): State<Arc<App>>) -> Result<String, Refused> {
     let certificates = app.identity.as_ref().map_or_else(String::new, |identity| identity.page());
     app.metrics
         .page(&Scene { model, engine, store: &store, unresolved, gossip, servers, present })
-        .map(|page| page + &certificates + &app.paging.page())
+        .map(|page| page + &certificates + &app.paging.page() + &app.databases.page())
         .map_err(|e| Refused::from(ApiError::new(Code::Internal, e.to_string(), "report it")))
 }
 

@@ -105,6 +105,21 @@ pub(super) async fn restore(
     Ok(Json(drain_answer(&model, &answer)))
 }
 
+#[utoipa::path(post, path = "/v1/databases/{name}/orders", params(("name" = String, Path)), request_body = api::DatabaseRequest, responses((status = 200, body = api::DatabaseAnswer)))]
+pub(super) async fn database(
+    caller: Caller,
+    State(app): State<Arc<App>>,
+    Named(name): Named<String>,
+    Wish(wish): Wish<api::DatabaseRequest>,
+) -> Answered<api::DatabaseAnswer> {
+    let act = Act::new(&app, &caller, wish.role(), wish.noun(&name), &wish.reason).await?;
+    let audit = app.ask(&caller.subject, act.reason, Ask::Database { database: name.clone(), order: wish.noun(&name) });
+    match app.databases.named(&*app.model()?, &name)?.order(&wish, audit).await {
+        Ok(answer) => Ok(Json(answer)),
+        Err(error) => Err(act.refused(*error).await),
+    }
+}
+
 #[utoipa::path(get, path = "/v1/drains", responses((status = 200, body = api::Drains)))]
 pub(super) async fn drains(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Drains> {
     let model = app.model()?;

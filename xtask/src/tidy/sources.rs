@@ -9,7 +9,7 @@ use syn::visit::{self, Visit};
 const FILE_LINES: usize = 800;
 const FUNCTION_LINES: usize = 70;
 /// Lines of a whole room, tests apart. A budget shrinks, or a decision says why it grew.
-const ROOMS: &[(&str, usize)] = &[("xds-server/src/", 3_250)];
+const ROOMS: &[(&str, usize)] = &[("xds-server/src/", 3_300)];
 
 pub(super) fn check(root: &Path, breaches: &mut Vec<String>) -> Result<()> {
     let mut files = Vec::new();

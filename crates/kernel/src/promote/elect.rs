@@ -2,12 +2,14 @@
 
 use super::facts::{Answer, MemberFacts, Replica, Runs};
 use super::{Question, fence};
-use tidegate_domain::{Health, LossBound, MemberId, Members, Millis, Mono, Obstacle, Position, Refusal, Sample, Wall};
+use tidegate_domain::{
+    Choice, Health, Loss, LossBound, MemberId, Members, Millis, Mono, Obstacle, Position, Refusal, Sample, Wall,
+};
 
 /// What an election comes to.
 pub(crate) enum Election {
     /// This one.
-    Chosen(MemberId),
+    Chosen(Choice),
     /// Until then more may be known.
     Wait(Mono),
     /// Nobody, and time alone does not help.
@@ -17,6 +19,10 @@ pub(crate) enum Election {
 /// What makes one candidate better than another, the weightiest first. All that are ranked hold what must not be lost.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    /// A person asked for it.
+    heir: bool,
+    /// Where the heir cannot follow, all stays as it was.
+    stays: bool,
     /// Not slow, nor erring.
     well: bool,
     position: Option<Position>,
@@ -24,14 +30,15 @@ struct Rank {
 impl Rank {
     fn of(q: &Question, m: &MemberFacts) -> Self {
         let position = replica(q, m).ok().and_then(|r| r.position());
-        Self { well: m.health == Health::Healthy, position }
+        let stays = q.record.heir.is_some() && q.record.primary == Some(m.id);
+        Self { heir: heir(q) == Some(m.id), stays, well: m.health == Health::Healthy, position }
     }
 }
 
-/// Looks at every member once the fence is proven. The best of those against whom nothing speaks is chosen.
-pub(crate) fn elect(q: &Question) -> Election {
+/// Looks at every member once the fence is proven. Of those `among` them against whom nothing speaks the best is chosen.
+pub(crate) fn elect(q: &Question, among: Option<Members>) -> Election {
     let waited = q.since + q.times.wait();
-    let patience = q.since + q.times.wait().max(q.times.promise()) + q.limits.answer;
+    let patience = patience(q);
     let otherwise = |why: Obstacle| match q.now {
         now if now < waited => Election::Wait(waited),
         now if now < patience => Election::Wait(patience),
@@ -46,16 +53,70 @@ pub(crate) fn elect(q: &Question) -> Election {
     };
     let judged: Vec<(MemberId, Vec<Refusal>)> =
         q.facts.members.iter().map(|m| (m.id, refusals(q, m, furthest))).collect();
-    let free = judged.iter().filter(|(_, refusals)| refusals.is_empty()).filter_map(|(id, _)| q.facts.member(*id));
+    let wanted = || judged.iter().filter(|(id, _)| among.is_none_or(|among| among.has(*id)));
+    let free = wanted().filter(|(_, refusals)| refusals.is_empty()).filter_map(|(id, _)| q.facts.member(*id));
     // of equals the first is the most preferred, and `max_by_key` would take the last
-    let best = free.rev().max_by_key(|m| Rank::of(q, m)).map(|m| m.id);
+    let best = free.rev().max_by_key(|m| Rank::of(q, m));
     // where nothing tells that the best was heard, one that has not answered may be better
     let only_late = |r: &[Refusal]| !r.is_empty() && r.iter().all(|r| matches!(r, Refusal::Silent | Refusal::Promised));
-    let may_come = furthest.is_none() && q.now < patience && judged.iter().any(|(_, r)| only_late(r));
-    match best {
-        Some(member) if !may_come => Election::Chosen(member),
-        Some(_) | None => otherwise(Obstacle::NoCandidate(judged)),
+    let awaited = |id: MemberId| furthest.is_none() || heir(q) == Some(id);
+    let may_come = q.now < patience && wanted().any(|(id, r)| awaited(*id) && only_late(r));
+    match best.filter(|_| !may_come).and_then(|m| choice(q, m, furthest.is_some(), &judged)) {
+        Some(choice) => Election::Chosen(choice),
+        None => otherwise(Obstacle::NoCandidate(wanted().cloned().collect())),
     }
+}
+
+/// Until then members may still answer.
+fn patience(q: &Question) -> Mono {
+    q.since + q.times.wait().max(q.times.promise()) + q.limits.answer
+}
+
+/// Whom a person asked for, unless it was told already and did not come.
+fn heir(q: &Question) -> Option<MemberId> {
+    q.record.heir.filter(|heir| !q.record.tried.has(*heir))
+}
+
+/// What is kept of the choice of `m`. `compared`: it was held against a member that has every acknowledged write.
+fn choice(q: &Question, m: &MemberFacts, compared: bool, judged: &[(MemberId, Vec<Refusal>)]) -> Option<Choice> {
+    let whole = compared && q.facts.loss_accepted(q.record.stamp) != Some(LossBound::Whatever);
+    Some(Choice {
+        epoch: q.record.stamp.epoch,
+        from: q.record.primary,
+        to: m.id,
+        planned: whole && q.record.heir.is_some(),
+        proof: fence::proof(q, m, &m.answer?)?,
+        loss: if whole { Loss::Nothing } else { bound(q, m).unwrap_or(Loss::Unknown) },
+        passed_over: judged.iter().filter(|(id, _)| *id != m.id).cloned().collect(),
+    })
+}
+
+/// What `m` may lack. After its last sign of life the old primary may have served for one lease.
+fn bound(q: &Question, m: &MemberFacts) -> Option<Loss> {
+    // A restored record knows nothing of the primary's last days.
+    let sample = q.record.primary.and(q.record.sample)?;
+    let replica = replica(q, m).ok()?;
+    let (safe_until, last) = (held_until(&sample, &replica)?, alive(q, &sample) + q.times.lease);
+    let unrecorded = q.record.peak_rate.saturating_mul((last - sample.taken).0).div_ceil(1000);
+    let bytes = sample.position.lsn.beyond(replica.position()?.lsn).saturating_add(unrecorded);
+    Some(Loss::Bounded { safe_until, span: last - safe_until, bytes })
+}
+
+/// What would speak against each standby if the primary stopped now, by their last answers. It proves nothing.
+pub(crate) fn outlook(q: &Question) -> Vec<(MemberId, Vec<Refusal>)> {
+    let against = |m: &MemberFacts| {
+        let mut out = standing(q, m);
+        out.extend(m.answer.is_some_and(|answer| answer.promised).then_some(Refusal::Promised));
+        out.extend(match m.answer.map(|answer| answer.runs) {
+            Some(Runs::Standby(replica)) => match replica.position() {
+                Some(has) => foreign(q, &replica).or_else(|| lag(q, has, &replica)),
+                None => Some(Refusal::NoPosition),
+            },
+            Some(Runs::Nothing | Runs::Primary) | None => Some(Refusal::NoPosition),
+        });
+        (m.id, out)
+    };
+    q.facts.members.iter().filter(|m| Some(m.id) != q.record.primary).map(against).collect()
 }
 
 /// Why nobody could follow a primary that is not fenced yet, as far as that is known before.
@@ -68,9 +129,6 @@ pub(crate) fn hopeless(q: &Question) -> Option<Obstacle> {
 /// The most advanced of the standbys that may hold acknowledged writes, with its position; none where no write waits for
 /// standbys, or a person accepts a loss.
 fn furthest(q: &Question) -> Result<Option<(MemberId, Position)>, Obstacle> {
-    if may_lose(q) {
-        return Ok(None);
-    }
     let sync = q.record.sync;
     let position = |id: MemberId| {
         let replica = replica(q, q.facts.member(id)?).ok()?;
@@ -78,6 +136,20 @@ fn furthest(q: &Question) -> Result<Option<(MemberId, Position)>, Obstacle> {
         ours.then(|| replica.position()).flatten().map(|position| (id, position))
     };
     let read: Vec<(MemberId, Position)> = sync.of.iter().filter_map(position).collect();
+    if let Some(old) = q.record.primary.filter(|_| q.record.heir.is_some()) {
+        // Only the old primary can say where its log ends. It is waited for while it lives, unless that is known otherwise.
+        if let Some(end) = position(old) {
+            return Ok(read.into_iter().chain([end]).max_by_key(|(_, position)| *position));
+        }
+        let lives = q.facts.member(old).is_some_and(|m| m.health != Health::Down);
+        let needed = (sync.quorum == 0 || q.now < patience(q)) && q.facts.loss_accepted(q.record.stamp).is_none();
+        if lives && needed {
+            return Err(Obstacle::TooFewRead { read: 0, needed: 1, silent: Members::only(old) });
+        }
+    }
+    if may_lose(q) {
+        return Ok(None);
+    }
     let (known, needed) = (u32::try_from(read.len()).unwrap_or(u32::MAX), sync.enough());
     if known < needed {
         let silent = sync.of.but(read.iter().map(|(id, _)| *id).collect::<Members>());
@@ -140,7 +212,7 @@ fn replica(q: &Question, m: &MemberFacts) -> Result<Replica, Refusal> {
     if answer.promised {
         return Err(Refusal::Promised);
     }
-    if !fence::is_read_after(q, m, &answer) {
+    if fence::proof(q, m, &answer).is_none() {
         return Err(Refusal::Silent);
     }
     match answer.runs {
@@ -171,9 +243,19 @@ fn behind(has: Position, (of, furthest): (MemberId, Position)) -> Option<Refusal
 /// The age of the newest heartbeat that a standby holds, at the primary's last sign of life and by its clock; none: it holds none.
 #[must_use]
 pub fn behind_by(sample: &Sample, alive: Wall, replica: &Replica) -> Option<Millis> {
+    held_until(sample, replica).map(|newest| alive - newest)
+}
+
+/// The primary's last sign of life, by its own clock.
+fn alive(q: &Question, sample: &Sample) -> Wall {
+    q.facts.alive.map_or(sample.taken, |seen| seen.max(sample.taken))
+}
+
+/// The standby holds all that the primary wrote before this time.
+fn held_until(sample: &Sample, replica: &Replica) -> Option<Wall> {
     // What was received counts though it is not replayed yet: then the recorded position tells more than the heartbeat row.
     let recorded = replica.position().filter(|has| *has >= sample.position).map(|_| sample.taken);
-    replica.heartbeat.max(recorded).map(|newest| alive - newest)
+    replica.heartbeat.max(recorded)
 }
 
 /// Whether it lacks too much of what the primary wrote before its last sign of life.
@@ -183,7 +265,7 @@ fn lag(q: &Question, has: Position, replica: &Replica) -> Option<Refusal> {
         Some(LossBound::UpTo(bound)) => bound,
         Some(LossBound::Whatever) | None => usual,
     };
-    let alive = q.facts.alive.map_or(sample.taken, |seen| seen.max(sample.taken));
+    let alive = alive(q, &sample);
     let (age, most) = (alive - sample.taken, limit(q.limits.recorded));
     if age > most {
         return Some(Refusal::RecordedTooEarly { age, limit: most });

@@ -81,6 +81,13 @@ pub struct Answer {
     /// What runs beside it.
     pub runs: Runs,
 }
+impl Answer {
+    /// It holds no lease, and nothing beside it takes writes.
+    #[must_use]
+    pub fn tells_of_a_stop(&self) -> bool {
+        !self.leased && self.runs != Runs::Primary
+    }
+}
 
 /// What is known of one member that the configuration names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -101,6 +108,9 @@ pub struct MemberFacts {
     pub destroyed: bool,
     /// Its agent's newest answer.
     pub answer: Option<Answer>,
+    /// When the first answer was there that had the newest one's stamp and told of a stop, if all since have: later answers must not
+    /// move the proof on, or no position would ever be read after it.
+    pub stopped: Option<Mono>,
 }
 
 /// How many proxies the configuration names, and what they confirmed.
@@ -147,6 +157,8 @@ pub struct Facts<'a> {
     pub proxies: Proxies,
     /// The loss that a person accepts.
     pub glass: Option<BreakGlass>,
+    /// People have switched safety moves off: no failover begins by itself. One that has begun goes on.
+    pub paused: bool,
 }
 impl Facts<'_> {
     /// What is known of `id`.

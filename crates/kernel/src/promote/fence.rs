@@ -3,18 +3,18 @@
 //! INVARIANT: no position counts that was read before the proof: counterexample 1 of `crates/promotion/tests/model`.
 
 use super::Question;
-use super::facts::{Answer, MemberFacts, Runs};
-use tidegate_domain::{FencedBy, MemberId, Members, Mono};
+use super::facts::{Answer, MemberFacts};
+use tidegate_domain::{FencedBy, MemberId, Members, Mono, Proof};
 
-/// Whether `answer` was asked for when the old primary was already proven to be cut off.
-pub(crate) fn is_read_after(q: &Question, member: &MemberFacts, answer: &Answer) -> bool {
+/// What had proven the old primary to be cut off when `answer` was asked for.
+pub(crate) fn proof(q: &Question, member: &MemberFacts, answer: &Answer) -> Option<Proof> {
     // A time at which two things happened does not tell which was first: only what is later counts.
     let after = |proof: Option<Mono>| proof.is_some_and(|at| answer.asked > at);
-    after(stopped(q))
-        || match q.record.fenced_by {
-            FencedBy::Lease => is_waited_out(q, member, answer),
-            FencedBy::Routes => after(cut(q)),
-        }
+    match q.record.fenced_by {
+        _ if after(stopped(q)) => Some(Proof::ConfirmedStop),
+        FencedBy::Lease => is_waited_out(q, member, answer).then_some(Proof::LeaseWaitedOut),
+        FencedBy::Routes => after(cut(q)).then_some(Proof::RoutesCut),
+    }
 }
 
 /// When the last of those who may have held the lease confirmed its stop: sealed, its lease dropped, PostgreSQL gone.
@@ -22,8 +22,9 @@ fn stopped(q: &Question) -> Option<Mono> {
     // After a restore the record does not know who held it.
     let suspects = Members::only(q.record.primary?).and(q.record.tried);
     let confirmed = |m: MemberId| {
-        let answer = q.facts.member(m)?.answer?;
-        (is_sealed(q, &answer) && !answer.leased && answer.runs != Runs::Primary).then_some(answer.heard)
+        let member = q.facts.member(m)?;
+        let answer = member.answer?;
+        (is_sealed(q, &answer) && answer.tells_of_a_stop()).then_some(member.stopped.unwrap_or(answer.heard))
     };
     suspects.iter().map(confirmed).collect::<Option<Vec<Mono>>>()?.into_iter().max()
 }

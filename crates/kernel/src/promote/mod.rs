@@ -11,6 +11,7 @@ mod renew;
 mod table;
 mod times;
 mod verdict;
+mod wish;
 
 pub use elect::behind_by;
 pub use facts::{Answer, BreakGlass, Facts, MemberFacts, Proxies, Replica, Runs, Watch};
@@ -18,10 +19,12 @@ pub use renew::{Claim, Denied, Standing, renew};
 pub use table::{Cue, Row, Stage, TABLE};
 pub use times::{Limits, Times};
 pub use verdict::{Signs, verdict};
+pub use wish::{Declined, Wish};
 
 use elect::Election;
 use tidegate_domain::{
-    Epoch, Health, LossBound, MemberId, Members, Mono, Obstacle, Phase, Record, Roster, Stamp, SyncMode,
+    Choice, Epoch, Health, LossBound, MemberId, Members, Mono, Obstacle, Phase, Record, Refusal, Roster, Stamp,
+    SyncMode,
 };
 
 /// What to do once the record is kept. Each may be run again: whoever takes over does.
@@ -40,6 +43,8 @@ pub enum Act {
     Hear(Members),
     /// Seal these agents with the stamp, and ask how far they are. A primary of an older epoch stops.
     Seal(Members),
+    /// The same in a switchover: the old primary cuts its writers at once, and sends its standbys all that it has before it stops.
+    HandOver(Members),
     /// Have every proxy close its writers' sessions, whomever they led to, then confirm.
     CutRoutes,
     /// Tell this member to become primary.
@@ -66,7 +71,8 @@ pub struct Step {
 }
 
 /// All that one step looks at.
-pub(crate) struct Question<'a> {
+#[derive(Debug, Clone, Copy)]
+pub struct Question<'a> {
     pub(crate) record: &'a Record,
     pub(crate) facts: &'a Facts<'a>,
     pub(crate) times: &'a Times,
@@ -81,7 +87,8 @@ enum Event {
     Mustered(Roster),
     Lost,
     Overdue,
-    Chosen(MemberId),
+    Asked(Option<MemberId>),
+    Chosen(Choice),
     Refused(Obstacle),
     Unheard(Members),
     Restored(Epoch),
@@ -97,29 +104,52 @@ struct Calm {
     held: Option<Obstacle>,
 }
 
-/// The next step of a failover, or none.
-///
-/// `watch` is this driver's own; one of another epoch, stage or life of the store counts for nothing, and its waits begin now.
+/// The next step of a failover, or none: [`Question::step`].
 #[must_use]
 pub fn step(record: &Record, watch: Watch, facts: &Facts, times: &Times, limits: &Limits, now: Mono) -> Step {
-    let since = if watch.is_of(record, facts.store) { watch.since } else { now };
-    let q = Question { record, facts, times, limits, since, now };
-    let calm = |calm: Calm| Step {
-        row: None,
-        record: None,
-        effects: effects(record, facts),
-        wake: calm.wake,
-        held: calm.held,
-    };
-    match observe(&q) {
-        Err(found) => calm(found),
-        Ok(event) => match table::find(Stage::of(&record.phase), event.cue()) {
-            None => calm(Calm::default()),
-            Some(row) => {
-                let next = apply(&q, event);
-                Step { row: Some(row), effects: effects(&next, facts), record: Some(next), wake: None, held: None }
-            }
-        },
+    Question::new(record, watch, facts, times, limits, now).step()
+}
+
+impl<'a> Question<'a> {
+    /// `watch` is this driver's own; one of another epoch, stage or life of the store counts for nothing, and its waits begin now.
+    #[must_use]
+    pub fn new(
+        record: &'a Record,
+        watch: Watch,
+        facts: &'a Facts<'a>,
+        times: &'a Times,
+        limits: &'a Limits,
+        now: Mono,
+    ) -> Self {
+        let since = if watch.is_of(record, facts.store) { watch.since } else { now };
+        Self { record, facts, times, limits, since, now }
+    }
+
+    /// The step that the facts alone lead to, or none.
+    #[must_use]
+    pub fn step(&self) -> Step {
+        observe(self).and_then(|event| self.take(event).ok_or_else(Calm::default)).unwrap_or_else(
+            |Calm { wake, held }| Step {
+                row: None,
+                record: None,
+                effects: effects(self.record, self.facts),
+                wake,
+                held,
+            },
+        )
+    }
+
+    /// Every standby, with what would speak against it if the primary stopped now.
+    #[must_use]
+    pub fn outlook(&self) -> Vec<(MemberId, Vec<Refusal>)> {
+        elect::outlook(self)
+    }
+
+    /// None where the table has no such row.
+    fn take(&self, event: Event) -> Option<Step> {
+        let row = table::find(Stage::of(&self.record.phase), event.cue())?;
+        let next = apply(self, event);
+        Some(Step { row: Some(row), effects: effects(&next, self.facts), record: Some(next), wake: None, held: None })
     }
 }
 
@@ -130,8 +160,8 @@ fn observe(q: &Question) -> Result<Event, Calm> {
     }
     match &q.record.phase {
         Phase::Steady | Phase::Routing | Phase::Rebuilding => serving(q),
-        Phase::Fencing | Phase::Blocked(_) => match elect::elect(q) {
-            Election::Chosen(member) => Ok(Event::Chosen(member)),
+        Phase::Fencing | Phase::Blocked(_) => match elect::elect(q, None) {
+            Election::Chosen(choice) => Ok(Event::Chosen(choice)),
             Election::Wait(until) => Err(Calm { wake: Some(until), held: None }),
             Election::Blocked(why) if q.record.phase == Phase::Blocked(why.clone()) => Err(Calm::default()),
             Election::Blocked(why) => Ok(Event::Refused(why)),
@@ -165,7 +195,8 @@ fn serving(q: &Question) -> Result<Event, Calm> {
     let primary = q.record.primary.and_then(|p| q.facts.member(p));
     if primary.is_some_and(|p| p.health == Health::Down) {
         // without anybody to follow it, a fence would only end what may still serve
-        return elect::hopeless(q).map_or(Ok(Event::Lost), |why| Err(Calm { wake: None, held: Some(why) }));
+        let held = elect::hopeless(q);
+        return if held.is_some() || q.facts.paused { Err(Calm { wake: None, held }) } else { Ok(Event::Lost) };
     }
     let roster = muster(q);
     let answers = |m: &&MemberFacts| m.silent < q.limits.silence && !m.destroyed;
@@ -206,8 +237,10 @@ fn apply(q: &Question, event: Event) -> Record {
         Event::Whole => next.phase = Phase::Steady,
         Event::Refused(why) => next.phase = Phase::Blocked(why),
         Event::Unheard(silent) => next.phase = Phase::Blocked(Obstacle::Unheard(silent)),
-        Event::Chosen(member) => {
-            next.phase = Phase::Promoting(member);
+        Event::Asked(heir) => next = Record { heir, ..apply(q, Event::Lost) },
+        Event::Chosen(choice) => {
+            next.phase = Phase::Promoting(choice.to);
+            next.choice = Some(choice);
             next.glass = q.facts.loss_accepted(old.stamp);
         }
         Event::Lost | Event::Overdue => {
@@ -222,6 +255,7 @@ fn apply(q: &Question, event: Event) -> Record {
             next.stamp = Stamp { incarnation: q.facts.store, epoch };
             next.phase = Phase::Fencing;
             next.glass = None;
+            next.heir = None;
             next.tried = Members::NONE;
             // The restored record may name the wrong primary and the wrong members, so all are asked and none is believed. An
             // acknowledged write is on the real primary and on as many standbys as count: one more than among standbys alone.
@@ -245,6 +279,7 @@ fn effects(record: &Record, facts: &Facts) -> Vec<Effect> {
         Phase::Blocked(Obstacle::Unheard(silent)) => vec![Act::Hear(all.and(*silent))],
         // a record of another life of the store binds nobody
         _ if record.stamp.incarnation != facts.store => vec![Act::Hear(all)],
+        Phase::Fencing if record.heir.is_some() => vec![Act::HandOver(all), Act::CutRoutes],
         Phase::Fencing | Phase::Blocked(_) => vec![Act::Seal(all), Act::CutRoutes],
         Phase::Promoting(candidate) => vec![Act::Promote(*candidate)],
         Phase::Routing => record.primary.map(Act::Route).into_iter().collect(),
@@ -259,6 +294,7 @@ impl Event {
         match self {
             Self::Mustered(_) => Cue::Mustered,
             Self::Lost => Cue::Lost,
+            Self::Asked(_) => Cue::Asked,
             Self::Overdue => Cue::Overdue,
             Self::Chosen(_) => Cue::Chosen,
             Self::Refused(_) => Cue::Refused,

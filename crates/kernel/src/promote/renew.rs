@@ -15,6 +15,8 @@ pub struct Standing {
     pub primary: Option<MemberId>,
     /// Who belongs to the database.
     pub roster: Roster,
+    /// A switchover has begun: the old primary still sends its log.
+    pub handover: bool,
 }
 impl Standing {
     /// What `record` says; nothing if it belongs to another life of the store.
@@ -25,7 +27,8 @@ impl Standing {
             Phase::Fencing | Phase::Promoting(_) | Phase::Blocked(_) => None,
         };
         let ours = record.stamp.incarnation == store;
-        ours.then_some(Self { stamp: record.stamp, primary, roster: record.roster })
+        let handover = record.phase == Phase::Fencing && record.heir.is_some();
+        ours.then_some(Self { stamp: record.stamp, primary, roster: record.roster, handover })
     }
 }
 
@@ -102,11 +105,23 @@ pub fn renew(record: &Record, store: Incarnation, claim: &Claim) -> Result<Recor
     next.roster.leaving = roster.leaving.both(claim.counts);
     next.sync = claim.sync;
     next.sample = claim.sample.or(record.sample);
+    next.peak_rate = peak_rate(record, claim.sample);
     if first {
         debug_assert!(table::find(Stage::Promoting, Cue::Leased).is_some_and(|r| r.to == Stage::Routing));
         next.phase = Phase::Routing;
         next.primary = Some(claim.member);
         next.tried = Members::NONE;
+        next.heir = None;
     }
     Ok(next)
+}
+
+/// The fastest that the log has lately grown, in bytes a second. A peak fades by half in 90 renewals.
+fn peak_rate(record: &Record, now: Option<Sample>) -> u64 {
+    let rate = record.sample.zip(now).map_or(0, |(before, now)| {
+        // Renewals that follow each other closely would make a peak of one page.
+        let time = (now.taken - before.taken).0.max(250);
+        now.position.lsn.beyond(before.position.lsn).saturating_mul(1000) / time
+    });
+    rate.max(record.peak_rate - record.peak_rate / 128)
 }

@@ -52,8 +52,10 @@ impl Stage {
 /// What moves a failover on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cue {
-    /// The electorate finds the primary down, and somebody could follow it.
+    /// The primary is down, and somebody could follow it.
     Lost,
+    /// A person asks for another primary.
+    Asked,
     /// The fence is proven, and nothing speaks against this candidate.
     Chosen,
     /// Something speaks against each of them, and no wait is left.
@@ -95,6 +97,7 @@ const fn row(from: Stage, cue: Cue, to: Stage, sentence: &'static str) -> Row {
 
 const MUSTERED: &str = "the members changed: the primary is asked to count them so";
 const LOST: &str = "the primary is down: the epoch rises first, so that its lease cannot be renewed";
+const ASKED: &str = "a person asked for another primary: the epoch rises, and the old one hands over if it lives";
 const UNHEARD: &str = "the store was restored: nothing moves until every member has said which epochs it saw";
 const RESTORED: &str = "every member was heard: the epoch rises above all that any of them saw";
 
@@ -103,6 +106,7 @@ pub const TABLE: &[Row] = &[
     row(Stage::Steady, Cue::Mustered, Stage::Steady, MUSTERED),
     row(Stage::Steady, Cue::Returned, Stage::Rebuilding, "a member is back that does not follow the primary"),
     row(Stage::Steady, Cue::Lost, Stage::Fencing, LOST),
+    row(Stage::Steady, Cue::Asked, Stage::Fencing, ASKED),
     row(Stage::Fencing, Cue::Chosen, Stage::Promoting, "the fence is proven, and the most advanced candidate is told"),
     row(Stage::Fencing, Cue::Refused, Stage::Blocked, "something speaks against every candidate"),
     row(Stage::Blocked, Cue::Refused, Stage::Blocked, "something else speaks against every candidate"),
@@ -112,9 +116,11 @@ pub const TABLE: &[Row] = &[
     row(Stage::Routing, Cue::Routed, Stage::Rebuilding, "every proxy leads writers to the new primary"),
     row(Stage::Routing, Cue::Mustered, Stage::Routing, MUSTERED),
     row(Stage::Routing, Cue::Lost, Stage::Fencing, LOST),
+    row(Stage::Routing, Cue::Asked, Stage::Fencing, ASKED),
     row(Stage::Rebuilding, Cue::Whole, Stage::Steady, "every member that answers follows the primary"),
     row(Stage::Rebuilding, Cue::Mustered, Stage::Rebuilding, MUSTERED),
     row(Stage::Rebuilding, Cue::Lost, Stage::Fencing, LOST),
+    row(Stage::Rebuilding, Cue::Asked, Stage::Fencing, ASKED),
     row(Stage::Steady, Cue::Unheard, Stage::Blocked, UNHEARD),
     row(Stage::Fencing, Cue::Unheard, Stage::Blocked, UNHEARD),
     row(Stage::Promoting, Cue::Unheard, Stage::Blocked, UNHEARD),

@@ -4,8 +4,10 @@ use tidegate_domain::{Health, Millis};
 
 /// So many questions in a row must have been left unanswered.
 const QUESTIONS: u32 = 2;
-/// And for so long there was no sign of life. A primary renews its lease three times within it.
-const SILENCE: Millis = Millis(1500);
+/// And for so long there was no sign of life. A primary renews its lease twice within it.
+const SILENCE: Millis = Millis(1000);
+/// A PostgreSQL that has crashed may start again in its place within this.
+const RESTART: Millis = Millis(2500);
 
 /// What whoever drives has seen of one member itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,14 +18,17 @@ pub struct Signs {
     pub unanswered: u32,
     /// Since its last sign of life: an answer of its agent, or a renewal of its lease. Only time in which there could have been one counts.
     pub silent: Millis,
+    /// So long after its last renewal its agent said that it holds no lease; zero if it holds one.
+    pub unleased: Millis,
 }
 
-/// A member that gives no sign of life is down. A primary that does is well, however its place looks from outside: a failover would end
+/// A member that gives no sign of life is down, and so is a primary whose agent lives and comes by no lease. Else a primary is well, however its place looks from outside: a failover would end
 /// what serves. Any other member is as well as its place.
 #[must_use]
 pub fn verdict(place: Health, signs: Signs) -> Health {
     match signs {
         Signs { unanswered, silent, .. } if unanswered >= QUESTIONS && silent >= SILENCE => Health::Down,
+        Signs { serves: true, unleased, .. } if unleased >= RESTART => Health::Down,
         Signs { serves: true, .. } => Health::Healthy,
         Signs { serves: false, .. } => place,
     }
@@ -35,14 +40,19 @@ mod tests {
 
     #[test]
     fn silence_alone_loses_a_primary_and_the_place_any_other() {
-        let signs = |serves, unanswered, silent| Signs { serves, unanswered, silent: Millis(silent) };
+        let signs =
+            |serves, unanswered, silent| Signs { serves, unanswered, silent: Millis(silent), unleased: Millis(0) };
         for place in [Health::Healthy, Health::Degraded, Health::Down, Health::Unknown] {
             assert_eq!(verdict(place, signs(true, 0, 60_000)), Health::Healthy, "nobody asked");
-            assert_eq!(verdict(place, signs(true, 9, 1499)), Health::Healthy, "it renews its lease");
+            assert_eq!(verdict(place, signs(true, 9, 999)), Health::Healthy, "it renews its lease");
             assert_eq!(verdict(place, signs(true, 1, 1500)), Health::Healthy, "one question may be lost");
             assert_eq!(verdict(place, signs(true, 2, 1500)), Health::Down);
             assert_eq!(verdict(place, signs(false, 2, 1500)), Health::Down);
             assert_eq!(verdict(place, signs(false, 0, 0)), place);
+            let gray = |serves, ms| Signs { unleased: Millis(ms), ..signs(serves, 0, 0) };
+            assert_eq!(verdict(place, gray(true, 2499)), Health::Healthy, "it may start again");
+            assert_eq!(verdict(place, gray(true, 2500)), Health::Down);
+            assert_eq!(verdict(place, gray(false, 2500)), place, "a standby needs no lease");
         }
     }
 }

@@ -12,8 +12,8 @@ use tidegate_domain::{Mono, Stamp};
 pub enum Door {
     /// To write: open while the lease runs.
     Writer,
-    /// To follow the log: open while PostgreSQL is primary of the newest epoch known here. It needs no lease, so that standbys
-    /// still get what was written when writers are cut.
+    /// To follow the log: open while PostgreSQL is primary of the newest epoch known here. It needs no lease, and stays open
+    /// during a switchover, so that standbys still get what was written when writers are cut.
     Replication,
     /// To read what may be old: open at a standby, which takes no writes. At a primary a reader could write, and is a writer.
     Reader,
@@ -59,7 +59,7 @@ impl Agent {
             (_, Postgres::Stopped) => return Err(Closed::NotRunning),
             (Door::Reader, Postgres::Standby) => self.led,
             (Door::Writer | Door::Replication, Postgres::Standby) => return Err(Closed::NotPrimary),
-            (Door::Replication, Postgres::Primary(stamp)) if stamp == self.seen => stamp,
+            (Door::Replication, Postgres::Primary(stamp)) if stamp == self.seen || self.hands_over => stamp,
             (Door::Replication, Postgres::Primary(_)) => return Err(Closed::NotPrimary),
             (Door::Writer | Door::Reader, Postgres::Primary(_)) => match self.lease {
                 Some(lease) if lease.until > now => return Ok(Session { door: Door::Writer, stamp: lease.stamp }),

@@ -73,6 +73,8 @@ pub struct Agent {
     pub led: Stamp,
     /// Its leave to serve writers.
     pub lease: Option<Lease>,
+    /// Its epoch is over and its writers are cut; PostgreSQL sends the rest of its log, and ends.
+    pub hands_over: bool,
     /// Who belongs to the database, as the record last said.
     pub roster: Roster,
     /// Whose confirmations it needs when the store is away: all who may follow it by the record, or by a claim under way.
@@ -98,6 +100,7 @@ impl Agent {
             postgres,
             led: seen,
             lease: None,
+            hands_over: false,
             roster: Roster { members: me, acknowledged: me, leaving: Members::NONE },
             counts: me,
             claimed: Mono(0),
@@ -122,13 +125,14 @@ impl Agent {
             Event::Renewed { sent, standing } => self.renewed(sent, standing, now, &mut out),
             Event::Recorded(standing) => self.recorded(standing, now, &mut out),
             Event::Seal(stamp) if stamp.follows(self.seen) => self.learn(stamp, &mut out),
+            Event::HandOver(stamp) if stamp.follows(self.seen) => self.hand_over(stamp, &mut out),
             // whoever is behind hears of it by the answer
-            Event::Seal(_) => {}
+            Event::Seal(_) | Event::HandOver(_) => {}
             Event::Promote(stamp) => self.promote(stamp, now, &mut out),
             Event::Called(call) => self.called(call, now, &mut out),
             Event::Confirmed { from, stamp, sent } => self.confirmed(from, stamp, sent, now, &mut out),
             Event::Stopped => {
-                self.postgres = Postgres::Stopped;
+                (self.postgres, self.hands_over) = (Postgres::Stopped, false);
                 self.drop_lease(&mut out);
                 self.count_nobody();
                 out.push(Effect::Read);
@@ -229,7 +233,7 @@ impl Agent {
 
     /// The store's leave: it alone opens the gate (rule 3).
     fn renewed(&mut self, sent: Mono, standing: Standing, now: Mono, out: &mut Vec<Effect>) {
-        let Standing { stamp, primary, roster } = standing;
+        let Standing { stamp, primary, roster, handover: _ } = standing;
         let until = sent + self.settings.times.lease;
         let mine = primary == Some(self.settings.me) && self.postgres == Postgres::Primary(stamp) && stamp == self.seen;
         if !mine || self.promised > now || until <= now {
@@ -304,11 +308,15 @@ impl Agent {
 
     /// Starts what is stopped: as primary only if the record says so and nobody was promised otherwise (rule 13).
     fn recorded(&mut self, standing: Standing, now: Mono, out: &mut Vec<Effect>) {
-        let Standing { stamp, primary, roster } = standing;
+        let Standing { stamp, primary, roster, handover } = standing;
         if !stamp.follows(self.seen) {
             return;
         }
-        self.learn(stamp, out);
+        if handover {
+            self.hand_over(stamp, out);
+        } else {
+            self.learn(stamp, out);
+        }
         if self.postgres != Postgres::Stopped {
             return;
         }
@@ -322,6 +330,18 @@ impl Agent {
             out.push(Effect::WaitFor(SyncMode { of: self.waits_for(), ..self.settings.sync }));
             out.push(Effect::Guard(now + self.settings.times.lease));
             out.push(Effect::StartPrimary);
+        }
+    }
+
+    /// A seal that lets a serving primary end in order. Writers are cut as soon as by any other.
+    fn hand_over(&mut self, stamp: Stamp, out: &mut Vec<Effect>) {
+        if stamp != self.seen && self.lease.is_some() {
+            (self.seen, self.hands_over) = (stamp, true);
+            out.push(Effect::Keep(stamp));
+            self.drop_lease(out);
+            out.push(Effect::ShutDown);
+        } else if stamp != self.seen || !self.hands_over {
+            self.learn(stamp, out);
         }
     }
 
@@ -343,6 +363,7 @@ impl Agent {
     }
 
     fn stop(&mut self, out: &mut Vec<Effect>) {
+        self.hands_over = false;
         self.drop_lease(out);
         out.push(Effect::Stop);
     }

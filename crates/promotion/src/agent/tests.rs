@@ -23,7 +23,7 @@ fn all() -> Roster {
     Roster { members: all, acknowledged: all, leaving: Members::NONE }
 }
 fn standing(epoch: u64) -> Standing {
-    Standing { stamp: stamp(epoch), primary: Some(ME), roster: all() }
+    Standing { stamp: stamp(epoch), primary: Some(ME), roster: all(), handover: false }
 }
 fn settings() -> Settings {
     Settings { me: ME, times: Times::DEFAULT, sync: SyncMode { quorum: 1, of: set(&[ME, B, C]) } }
@@ -281,4 +281,20 @@ fn a_claim_says_how_far_the_primary_is() {
     let effects = agent.handle(Event::Beat(Senses { sample, ..Senses::default() }), at(1500));
     let said = effects.iter().find_map(|e| if let Effect::Claim { claim, .. } = e { claim.sample } else { None });
     assert_eq!((said, calls(&effects).unwrap().0.alive), (sample, Some(Wall(3))));
+}
+
+#[test]
+fn a_handover_cuts_writers_and_goes_on_sending_the_log() {
+    let recorded = Event::Recorded(Standing { primary: None, handover: true, ..standing(6) });
+    for event in [Event::HandOver(stamp(6)), recorded] {
+        let mut agent = primary();
+        let [writer, standby] = [Door::Writer, Door::Replication].map(|door| agent.admit(door, at(10)).unwrap());
+        assert_eq!(agent.handle(event, at(20)), [Effect::Keep(stamp(6)), Effect::Cut, Effect::ShutDown]);
+        assert_eq!(agent.handle(event, at(30)), [], "an order may come twice");
+        agent.handle(Event::Renewed { sent: at(15), standing: standing(5) }, at(30));
+        assert!(!agent.passes(&writer, at(30)) && agent.passes(&standby, at(30)));
+        assert!(agent.word(at(30)).primary, "no stop is confirmed yet");
+        assert_eq!(agent.handle(Event::Seal(stamp(6)), at(40)), [Effect::Stop]);
+        assert!(!agent.passes(&standby, at(40)));
+    }
 }

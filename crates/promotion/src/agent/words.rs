@@ -45,6 +45,8 @@ pub enum Event {
     Recorded(Standing),
     /// A driver says that this stamp is in force. The answer is [`super::Agent::word`], once the effects have run.
     Seal(Stamp),
+    /// The same in a switchover: a primary that serves sends its whole log before it stops.
+    HandOver(Stamp),
     /// A driver tells this member to become primary.
     Promote(Stamp),
     /// A primary asks.
@@ -71,6 +73,8 @@ pub enum Effect {
     Cut,
     /// Stop PostgreSQL at once (`immediate`), then say [`Event::Stopped`].
     Stop,
+    /// Let PostgreSQL send its standbys all that it has and end (`fast`), then say [`Event::Stopped`]. The guard's deadline stands.
+    ShutDown,
     /// Read the store's record, then say [`Event::Recorded`].
     Read,
     /// Start PostgreSQL as a standby of whoever is primary.

@@ -7,7 +7,9 @@ use tidegate_domain::{
     Health, Incarnation, Jurisdiction, MemberId, Members, MilliRps, Millis, Mono, Obstacle, Phase, Record, Stamp,
     SyncMode,
 };
-use tidegate_kernel::promote::{self, Answer, Facts, MemberFacts, Proxies, Runs, Standing, Times, Watch};
+use tidegate_kernel::promote::{
+    self, Answer, Facts, MemberFacts, Proxies, Question, Runs, Standing, Times, Watch, Wish,
+};
 use tidegate_promotion::agent::{Agent, Call, Door, Effect, Event, Lease, Postgres, Senses, Session};
 
 /// One event. Numbers are nodes, drivers and writes.
@@ -28,6 +30,10 @@ pub(crate) enum Happens {
     Reads(u8),
     /// A driver finds the primary, or the candidate, down.
     Suspects(u8),
+    /// A person asks for a switchover to this member.
+    Asks(u8),
+    /// A primary that hands over ends, with its log sent or not.
+    Ends(u8),
     /// A driver reads the record.
     Watches(u8),
     /// A driver seals a member and hears how far it is.
@@ -83,6 +89,9 @@ impl Model for Bounds {
             if w.crashes > 0 {
                 out.extend([Happens::AgentCrashes(n), Happens::PostgresCrashes(n)]);
             }
+            if self.switchovers {
+                out.extend([Happens::Asks(n), Happens::Ends(n)]);
+            }
             if w.musters > 0 {
                 out.push(Happens::Leaves(n));
             }
@@ -125,6 +134,8 @@ impl Model for Bounds {
             Happens::Confirmed(n, m) => self.confirmed(&mut next, n as usize, m as usize),
             Happens::Reads(n) => self.reads(&mut next, n as usize),
             Happens::Suspects(d) => self.steps(&mut next, d as usize, true),
+            Happens::Asks(n) => self.asks(&mut next, n as usize),
+            Happens::Ends(n) => next.stop_postgres(n as usize),
             Happens::Watches(d) => self.watches(&mut next, d as usize),
             Happens::Hears(d, n) => self.hears(&mut next, d as usize, n as usize),
             Happens::Steps(d) => self.steps(&mut next, d as usize, false),
@@ -177,7 +188,9 @@ impl Bounds {
             Happens::PostgresCrashes(n) => node(n).agent.postgres != Postgres::Stopped,
             Happens::Watches(d) => is_failing_over(w) && !w.drivers[d as usize].watches(&w.record, w.store),
             Happens::Hears(d, _) | Happens::Steps(d) => w.drivers[d as usize].watch.is_some(),
-            Happens::Suspects(_) => !is_failing_over(w) && w.record.stamp.epoch.0 < self.top,
+            Happens::Ends(n) => node(n).agent.hands_over,
+            Happens::Suspects(_) if self.switchovers => false,
+            Happens::Suspects(_) | Happens::Asks(_) => !is_failing_over(w) && w.record.stamp.epoch.0 < self.top,
             Happens::Joins | Happens::Leaves(_) => w.record.phase == Phase::Steady,
             Happens::Cuts(d) => w.drivers[d as usize].watch.is_some(),
             Happens::Leads => w.record.phase == Phase::Steady,
@@ -295,7 +308,8 @@ impl Bounds {
         let (now, stamp) = (w.drivers[d].now(), w.record.stamp);
         let foreign = stamp.incarnation != w.store;
         if !foreign && !self.lie(Lie::NothingIsSealed) {
-            let effects = w.nodes[n].agent.handle(Event::Seal(stamp), NOW);
+            let seal = if w.record.heir.is_some() { Event::HandOver } else { Event::Seal };
+            let effects = w.nodes[n].agent.handle(seal(stamp), NOW);
             w.obey(n, effects);
         }
         let mut answer = w.nodes[n].agent.word(NOW).answer(now, now, w.replica(n));
@@ -340,11 +354,30 @@ impl Bounds {
         w.drivers[d].read(&w.record, w.store);
     }
 
+    fn asks(&self, w: &mut World, n: usize) {
+        let mut members = self.facts(w, 0);
+        members[n].answer = Some(w.nodes[n].agent.word(NOW).answer(NOW, NOW, w.replica(n)));
+        let (load, proxies) = (Some(MilliRps(1)), Proxies::default());
+        let facts = Facts { store: w.store, members: &members, load, alive: None, proxies, glass: None, paused: false };
+        let question = Question::new(&w.record, Watch::begin(&w.record, w.store, NOW), &facts, &TIMES, &LIMITS, NOW);
+        if let Some(next) = question.grant(Wish::Switchover(Members::only(id(n)))).ok().and_then(|step| step.record) {
+            w.record = next;
+        }
+    }
+
     fn ask(&self, w: &World, d: usize, record: &Record, members: &[MemberFacts]) -> Option<Record> {
         let driver = &w.drivers[d];
         let cut = u32::from(driver.cut.is_some());
         let proxies = Proxies { all: 1, stamp: record.stamp, cut, cut_at: driver.cut.unwrap_or_default(), led: 0 };
-        let facts = Facts { store: w.store, members, load: Some(MilliRps(1)), alive: None, proxies, glass: None };
+        let facts = Facts {
+            store: w.store,
+            members,
+            load: Some(MilliRps(1)),
+            alive: None,
+            proxies,
+            glass: None,
+            paused: false,
+        };
         let times = self.times();
         let watch = driver.watch.unwrap_or_else(|| Watch::begin(record, w.store, driver.now()));
         let ask = |record: &Record| promote::step(record, watch, &facts, &times, &LIMITS, driver.now()).record;
@@ -394,6 +427,7 @@ impl Bounds {
             capacity: Some(MilliRps(1)),
             silent: Millis(0),
             destroyed: false,
+            stopped: None,
             answer: w.drivers[d].answers[usize::from(m.0)],
         };
         // a restored record may lack who joined since, and the configuration does not

@@ -29,6 +29,7 @@ const TWO: Bounds = Bounds {
     restores: Restores::Never,
     calls: true,
     proxy: false,
+    switchovers: false,
     lies: &[],
 };
 const THREE: Bounds = Bounds { nodes: 3, ..TWO };
@@ -65,6 +66,7 @@ fn two_members_keep_the_properties() {
         ("two failovers", Bounds { top: 3, ..TWO }),
         ("two writes that wait for nobody", Bounds { writes: 2, quorum: 0, ..TWO }),
         ("a restore", Bounds { restores: Restores::Once, writes: 0, ..TWO }),
+        ("a switchover, writes that wait for nobody", Bounds { switchovers: true, quorum: 0, ..TWO }),
         ("proxies instead of a gate", PROXY),
     ]);
 }

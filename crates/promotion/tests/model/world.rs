@@ -57,6 +57,8 @@ pub(crate) struct Bounds {
     pub(crate) calls: bool,
     /// There is no gate, and clients come through one proxy: `route_fenced`.
     pub(crate) proxy: bool,
+    /// People ask for switchovers, and nobody is suspected: then nothing may be lost, whatever writes wait for.
+    pub(crate) switchovers: bool,
     pub(crate) lies: &'static [Lie],
 }
 impl Bounds {
@@ -163,6 +165,9 @@ impl World {
             sync: SyncMode { quorum: bounds.quorum, of: standbys },
             fenced_by: if bounds.proxy { FencedBy::Routes } else { FencedBy::Lease },
             glass: None,
+            heir: None,
+            choice: None,
+            peak_rate: 0,
         };
         let node = |n: usize| {
             let sync = SyncMode { quorum: bounds.quorum, of: all };
@@ -215,6 +220,7 @@ impl World {
                 // what is never acknowledged.
                 Effect::Keep(_)
                 | Effect::Cut
+                | Effect::ShutDown
                 | Effect::Read
                 | Effect::StartStandby
                 | Effect::StartPrimary
@@ -276,7 +282,7 @@ impl World {
                 return Err("G");
             }
         }
-        let Some(primary) = open.filter(|_| bounds.quorum > 0) else { return Ok(()) };
+        let Some(primary) = open.filter(|_| bounds.quorum > 0 || bounds.switchovers) else { return Ok(()) };
         let missing =
             |(w, write): (usize, &Write)| *write == Write::Acknowledged && self.nodes[primary].log & (1 << w) == 0;
         let newest = self.opened.iter().rposition(Option::is_some);
@@ -335,6 +341,8 @@ impl World {
             // a lease is renewed in all three, and a loss is answered alike
             self.record.phase = Phase::Steady;
         }
+        // for people alone
+        self.record.choice = None;
         let seen = |member: MemberId| self.nodes[usize::from(member.0)].agent.seen;
         self.orders.retain(|(stamp, to)| stamp.follows(seen(*to)));
         self.orders.sort_unstable();

@@ -2,8 +2,8 @@
 
 use super::Draw;
 use tidegate_domain::{
-    Epoch, FencedBy, Incarnation, LossBound, Lsn, MemberId, Members, MilliRps, Obstacle, Phase, Position, Record,
-    Refusal, Roster, Sample, Stamp, SyncMode,
+    Choice, Epoch, FencedBy, Incarnation, Loss, LossBound, Lsn, MemberId, Members, MilliRps, Obstacle, Phase, Position,
+    Proof, Record, Refusal, Roster, Sample, Stamp, SyncMode,
 };
 
 impl Draw {
@@ -40,6 +40,21 @@ impl Draw {
             _ => Obstacle::NoCandidate(self.list(|d| (d.member(), d.list(Draw::refusal)))),
         }
     }
+    fn choice(&mut self) -> Choice {
+        Choice {
+            epoch: Epoch(self.u64()),
+            from: self.some(Draw::member),
+            to: self.member(),
+            planned: self.bit(),
+            proof: [Proof::ConfirmedStop, Proof::LeaseWaitedOut, Proof::RoutesCut][usize::from(self.below(3))],
+            loss: match self.below(3) {
+                0 => Loss::Nothing,
+                1 => Loss::Unknown,
+                _ => Loss::Bounded { safe_until: self.wall(), span: self.millis(), bytes: self.u64() },
+            },
+            passed_over: self.list(|d| (d.member(), d.list(Draw::refusal))),
+        }
+    }
     pub(crate) fn database(&mut self) -> Record {
         Record {
             stamp: Stamp { incarnation: Incarnation(self.u64()), epoch: Epoch(self.u64()) },
@@ -62,6 +77,9 @@ impl Draw {
             sync: SyncMode { quorum: self.below(255), of: self.members() },
             fenced_by: if self.bit() { FencedBy::Routes } else { FencedBy::Lease },
             glass: self.some(|d| if d.bit() { LossBound::UpTo(d.millis()) } else { LossBound::Whatever }),
+            heir: self.some(Draw::member),
+            choice: self.some(Draw::choice),
+            peak_rate: self.u64(),
         }
     }
 }

@@ -1,0 +1,153 @@
+//! The divergence report: what a member alone had written, counted and kept before a rewind takes it back.
+//!
+//! Reads the words of `pg_rewind` and `pg_waldump` as PostgreSQL 15 prints them.
+
+use super::folder::Folder;
+use super::seals::write;
+use super::sql::lsn;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Error};
+use std::path::Path;
+use std::process::Stdio;
+use tidegate_domain::{Lsn, Position};
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+/// A segment's name without its timeline, for segments of `size` bytes.
+pub(super) fn segment(at: Lsn, size: u64) -> Option<String> {
+    Some(format!("{:08X}{:08X}", at.0 >> 32, (at.0 & 0xffff_ffff).checked_div(size)?))
+}
+
+/// The word that follows `key`.
+fn after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    text.split_once(key)?.1.split([' ', ',', '\n', ')']).find(|word| !word.is_empty())
+}
+
+/// What the log beyond the fork holds.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Tally {
+    end: Lsn,
+    /// Rows inserted, updated and deleted, by `tablespace/database/file`.
+    rows: BTreeMap<String, [u64; 3]>,
+    /// The agent's own transactions, which are nobody's loss.
+    heartbeats: BTreeSet<String>,
+    commits: u64,
+}
+
+impl Tally {
+    /// Counts one line of `pg_waldump`. `heartbeat` is `/database/file` of the agent's own table.
+    fn take(&mut self, line: &str, heartbeat: &str) -> Option<()> {
+        let length: u64 = after(line.split_once("tot):")?.1, "/")?.parse().ok()?;
+        self.end = Lsn(lsn(after(line, " lsn:")?)?.0.saturating_add(length));
+        let transaction = after(line, " tx:")?;
+        let (kind, rows) = match (after(line, "rmgr:")?, after(line, "desc:")?.trim_end_matches("+INIT")) {
+            ("Transaction", "COMMIT" | "COMMIT_PREPARED") => {
+                self.commits += u64::from(!self.heartbeats.remove(transaction));
+                return Some(());
+            }
+            ("Heap", "INSERT") => (0, 1),
+            ("Heap2", "MULTI_INSERT") => (0, line.split_once(" tuples")?.0.rsplit(' ').next()?.parse().ok()?),
+            ("Heap", "UPDATE" | "HOT_UPDATE") => (1, 1),
+            ("Heap", "DELETE") => (2, 1),
+            _ => return Some(()),
+        };
+        match after(line, ": rel")? {
+            table if table.ends_with(heartbeat) => drop(self.heartbeats.insert(transaction.to_owned())),
+            table => self.rows.entry(table.to_owned()).or_default()[kind] += rows,
+        }
+        Some(())
+    }
+
+    fn all_rows(&self) -> u64 {
+        self.rows.values().flatten().sum()
+    }
+
+    fn text(&self, member: &str, fork: Position) -> String {
+        let line = |(table, [inserted, updated, deleted]): (&String, &[u64; 3])| {
+            format!("table {table}: {inserted} inserted, {updated} updated, {deleted} deleted\n")
+        };
+        format!(
+            "member: {member}\ndiverged at: {fork}\nbytes of log: {}\ncommitted transactions: {}\nrows: {}\n{}\n\
+             The primary has none of this. Rows count whether their transaction was committed or not; heartbeats do not.\n\
+             A table is TABLESPACE/DATABASE/FILE: `select pg_filenode_relation(TABLESPACE, FILE)` in that database names it.\n\
+             The log itself lies beside this file: pg_waldump -p . -t {} -s {}\n",
+            self.end.beyond(fork.lsn),
+            self.commits,
+            self.all_rows(),
+            self.rows.iter().map(line).collect::<String>(),
+            fork.timeline,
+            fork.lsn
+        )
+    }
+}
+
+/// Writes the report into the agent's folder, with the segments that it tells of. `rewind` is what a dry run of `pg_rewind` said,
+/// `heartbeat` the file of the agent's own table.
+pub(super) async fn report(folder: &Folder, rewind: &str, heartbeat: &str) -> io::Result<()> {
+    let fork = || {
+        Some(Position {
+            lsn: lsn(after(rewind, "diverged at WAL location")?)?,
+            timeline: after(rewind, "on timeline")?.parse().ok()?,
+        })
+    };
+    let fork = fork().ok_or_else(|| Error::other(format!("pg_rewind does not say where the logs part: {rewind}")))?;
+    let (wal, mut dump, mut tally) = (folder.data.join("pg_wal"), folder.program("pg_waldump"), Tally::default());
+    dump.arg("-p").arg(&wal).args(["-t", &fork.timeline.to_string(), "-s", &fork.lsn.to_string()]);
+    // It always ends with an error: where the log does.
+    let mut dump = dump.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let mut lines =
+        BufReader::new(dump.stdout.take().ok_or_else(|| Error::other("pg_waldump has no output"))?).split(b'\n');
+    while let Some(line) = lines.next_segment().await? {
+        tally.take(&String::from_utf8_lossy(&line), heartbeat.trim_start_matches("base"));
+    }
+    let kept = folder.state.join("diverged").join(format!("{:08X}-{:016X}", fork.timeline, fork.lsn.0));
+    let (to, end, text) = (kept.clone(), tally.end, tally.text(&folder.name, fork));
+    let keep = move || keep_segments(&wal, &to, fork, end).and_then(|()| write(&to.join("report.txt"), &text));
+    tokio::task::spawn_blocking(keep).await?.map_err(|error| {
+        Error::other(format!("nothing is rewound before {} takes the report: {error}", kept.display()))
+    })?;
+    let (bytes, rows) = (end.beyond(fork.lsn), tally.all_rows());
+    tracing::warn!(%fork, bytes, rows, kept = %kept.display(), "what this member alone wrote is taken back");
+    Ok(())
+}
+
+fn keep_segments(wal: &Path, to: &Path, fork: Position, end: Lsn) -> io::Result<()> {
+    std::fs::create_dir_all(to)?;
+    for file in std::fs::read_dir(wal)? {
+        let file = file?;
+        let (name, size) = (file.file_name().to_string_lossy().into_owned(), file.metadata()?.len());
+        let place =
+            name.strip_prefix(&format!("{:08X}", fork.timeline)).filter(|place| place.len() == 16).map(str::to_owned);
+        if place.is_some() && (segment(fork.lsn, size)..=segment(end, size)).contains(&place) {
+            std::fs::copy(file.path(), to.join(&name))?;
+            std::fs::File::open(to.join(&name))?.sync_all()?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_counted_by_table_and_heartbeats_are_not() {
+        let mut tally = Tally::default();
+        for (manager, transaction, what) in [
+            ("Heap", 7, "INSERT+INIT off 1 flags 0x00, blkref #0: rel 1663/5/16386 blk 0"),
+            ("Btree", 7, "INSERT_LEAF off 1, blkref #0: rel 1663/5/16389 blk 1"),
+            ("Heap2", 7, "MULTI_INSERT 40 tuples flags 0x02, blkref #0: rel 1663/5/16386 blk 0"),
+            ("Heap", 7, "DELETE off 2 flags 0x00 KEYS_UPDATED , blkref #0: rel 1663/5/16386 blk 0"),
+            ("Heap", 8, "HOT_UPDATE off 3 xmax 8 flags 0x60 ; new off 4 xmax 8, blkref #0: rel 1663/5/16392 blk 0"),
+            ("Transaction", 8, "COMMIT 2026-01-01 00:00:00.000000 UTC"),
+            ("Transaction", 7, "COMMIT 2026-01-01 00:00:00.000000 UTC"),
+        ] {
+            let line = format!(
+                "rmgr: {manager:11} len (rec/tot):     34/    64, tx: {transaction:10}, lsn: 0/03000100, prev 0/030000C0, desc: {what}"
+            );
+            assert_eq!(tally.take(&line, "/5/16392"), Some(()), "{line}");
+        }
+        let text = tally.text("pg-a", Position { timeline: 1, lsn: Lsn(0x300_0000) });
+        let counted = "bytes of log: 320\ncommitted transactions: 1\nrows: 42\ntable 1663/5/16386: 41 inserted, 0 updated, 1 deleted\n\n";
+        assert!(text.contains(counted), "{text}");
+    }
+}

@@ -1,0 +1,214 @@
+//! How a member comes to follow the primary: as it is, rewound (`pg_rewind`), or copied anew (`pg_basebackup`).
+//!
+//! Refuses to delete anybody's data: what a rewind takes back is reported and kept, and a folder that is replaced is moved aside.
+
+use super::diverged;
+use super::folder::{Folder, LED, Leader, STANDBY, remove};
+use super::seals::write;
+use super::sql::{Recovery, Sql, lsn};
+use crate::clock;
+use std::io::{self, Error};
+use tidegate_domain::Position;
+use tokio::process::Command;
+
+/// In the agent's own folder while the data is of no use as it is: half rewound, half copied, or beyond the primary's log.
+const UNFIT: &str = "unfit";
+
+/// Of the primary: system identifier, its newest and oldest segment of log, their size, and its timeline's history.
+const HISTORY: &str = "select system_identifier, newest, (select min(substr(name, 9)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$'), \
+    bytes_per_wal_segment, pg_read_file('pg_wal/' || left(newest, 8) || '.history', 0, 1048576, true) \
+    from pg_control_system(), pg_control_init(), pg_walfile_name(pg_current_wal_lsn()) newest";
+
+/// What it takes for a standby to follow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// It does.
+    Follows,
+    /// Nothing that could be done here.
+    Waits,
+    /// It holds log that the primary has not.
+    Rewind,
+    /// The primary no longer has the log that it needs.
+    Copy,
+}
+
+/// By the primary's answer to [`HISTORY`]. A line of a history names a timeline and where it ended (manual, section 26.3.5).
+fn fate(answer: &str, system: u64, has: Position) -> Option<Fate> {
+    let [theirs, newest, oldest, size, history] = answer.splitn(5, '|').collect::<Vec<_>>()[..] else { return None };
+    if theirs.parse() != Ok(system) {
+        // Somebody mounted the wrong volume: that is for people.
+        return Some(Fate::Waits);
+    }
+    let ended = history.lines().find_map(|line| {
+        let mut words = line.split_whitespace();
+        (words.next()?.parse() == Ok(has.timeline)).then(|| lsn(words.next()?))?
+    });
+    let current = u32::from_str_radix(newest.get(..8)?, 16).ok()? == has.timeline;
+    Some(match ended {
+        _ if !current && ended.is_none_or(|ended| ended < has.lsn) => Fate::Rewind,
+        _ if diverged::segment(has.lsn, size.parse().ok()?)?.as_str() < oldest => Fate::Copy,
+        _ => Fate::Waits,
+    })
+}
+
+impl Folder {
+    /// Holds the standby that runs here against `leader`. Only the primary's own word makes it a case for a rewind or a copy.
+    pub(super) async fn compare(&self, sql: &Sql, leader: &Leader) -> Option<Fate> {
+        let line = sql.connect().await.ok()?;
+        match line.recovery().await.ok()? {
+            Recovery::Streams => Some(Fate::Follows),
+            Recovery::Replays => None,
+            Recovery::Starves => {
+                let replica = line.replica().await.ok()??;
+                let has = Position { timeline: replica.timeline, lsn: replica.replayed? };
+                fate(&self.ask(leader, &[HISTORY]).await.ok()?, replica.system, has)
+            }
+        }
+    }
+
+    /// Keeps what the next start as a standby has to do.
+    pub(super) fn mark(&self, fate: Fate) -> io::Result<()> {
+        match fate {
+            Fate::Follows => remove(&self.data.join(LED)),
+            Fate::Waits => Ok(()),
+            Fate::Rewind => self.lead(),
+            Fate::Copy => write(&self.state.join(UNFIT), ""),
+        }
+    }
+
+    pub(super) fn is_whole(&self) -> io::Result<()> {
+        if self.exists() && !self.state.join(UNFIT).exists() {
+            return Ok(());
+        }
+        Err(Error::other("the data here is not whole, and there is no primary yet to copy the database from"))
+    }
+
+    /// To start as a standby of `leader`, or of nobody yet. Takes as long as a copy of the database where one is needed.
+    ///
+    /// # Errors
+    /// In words for people. It may be tried again.
+    pub async fn to_standby(&self, leader: Option<&Leader>) -> io::Result<()> {
+        match leader {
+            Some(leader) if self.is_whole().is_err() => self.copy(leader).await?,
+            Some(leader) if self.has_led() => self.rewind(leader).await?,
+            Some(_) | None => self.is_whole()?,
+        }
+        write(&self.data.join(STANDBY), "")
+    }
+
+    async fn copy(&self, leader: &Leader) -> io::Result<()> {
+        self.mark(Fate::Copy)?;
+        if std::fs::read_dir(&self.data).is_ok_and(|mut files| files.next().is_some()) {
+            let aside = self.data.with_extension(format!("before-{}", clock::wall().0));
+            std::fs::rename(&self.data, &aside).map_err(|error| {
+                Error::other(format!(
+                    "{} must be copied anew and cannot be moved aside ({error}): empty it",
+                    self.data.display()
+                ))
+            })?;
+            tracing::warn!(kept = %aside.display(), "the data cannot follow, and is moved aside: delete it when nobody needs it");
+        }
+        tracing::info!(from = leader.replication, "the database is copied from its primary");
+        let mut command = self.program("pg_basebackup");
+        command.arg("-D").arg(&self.data).args(["--wal-method=stream", "--checkpoint=fast", "--no-password", "-d"]);
+        run(command.arg(self.conninfo(&leader.replication, None))).await?;
+        self.made()
+    }
+
+    async fn rewind(&self, leader: &Leader) -> io::Result<()> {
+        // Before its first checkpoint `pg_rewind` takes a new primary for one that never left the old timeline.
+        let heartbeat = self.ask(leader, &["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"]).await?;
+        let rewind = || {
+            let mut command = self.program("pg_rewind");
+            command
+                .arg("-D")
+                .arg(&self.data)
+                .arg("--source-server")
+                .arg(self.conninfo(&leader.writer, Some("postgres")));
+            command
+        };
+        let tried = async {
+            self.recover().await?;
+            run(rewind().arg("--dry-run")).await
+        };
+        let words = match tried.await {
+            Ok(words) => words.stderr,
+            Err(error) => {
+                // With a primary that still answers, the fault lies here.
+                self.ask(leader, &["select"]).await?;
+                tracing::warn!("this member cannot be rewound: {error}");
+                return self.copy(leader).await;
+            }
+        };
+        if !words.contains("no rewind required") {
+            diverged::report(self, &words, heartbeat.trim()).await?;
+            self.mark(Fate::Copy)?;
+            run(&mut rewind()).await?;
+        }
+        self.made()
+    }
+
+    /// Ends a crash recovery, without which nothing can be compared.
+    async fn recover(&self) -> io::Result<()> {
+        let control = run(self.program("pg_controldata").arg(&self.data)).await?.stdout;
+        if control.lines().any(|line| line.starts_with("Database cluster state:") && line.contains("shut down")) {
+            return Ok(());
+        }
+        // A single user is no standby. What it writes is taken back with the rest.
+        remove(&self.data.join(STANDBY))?;
+        run(self.program("postgres").args(["--single", "-D"]).arg(&self.data).arg("template1")).await.map(drop)
+    }
+
+    fn made(&self) -> io::Result<()> {
+        // one that came along is the primary's own
+        remove(&self.data.join(LED))?;
+        remove(&self.state.join(UNFIT))
+    }
+
+    /// By libpq, so that password file and `sslmode` mean what they mean to the standby.
+    async fn ask(&self, leader: &Leader, statements: &[&str]) -> io::Result<String> {
+        let mut command = self.program("psql");
+        command.args(["-XAqtw", "-v", "ON_ERROR_STOP=1", "-d"]).arg(self.conninfo(&leader.writer, Some("postgres")));
+        Ok(run(command.args(statements.iter().flat_map(|statement| ["-c", statement]))).await?.stdout)
+    }
+
+    /// One of PostgreSQL's programs, speaking English: its words are read.
+    pub(super) fn program(&self, name: &str) -> Command {
+        let mut command = Command::new(self.bin.join(name));
+        command.env("LC_ALL", "C").stdin(std::process::Stdio::null()).kill_on_drop(true);
+        command
+    }
+}
+
+struct Words {
+    stdout: String,
+    stderr: String,
+}
+
+async fn run(command: &mut Command) -> io::Result<Words> {
+    let output = command.output().await?;
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    if output.status.success() {
+        return Ok(Words { stdout, stderr });
+    }
+    Err(Error::other(format!("{}: {}", command.as_std().get_program().display(), stderr.trim().replace('\n', "; "))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_domain::Lsn;
+
+    #[test]
+    fn the_primary_s_history_says_who_can_follow() {
+        let answer =
+            "7|000000040000000000000009|0000000000000003|16777216|1\t0/4000100\tno target\n\n3\t0/5000000\tno target\n";
+        let of = |system, timeline, at| fate(answer, system, Position { timeline, lsn: Lsn(at) });
+        assert_eq!(of(7, 1, 0x400_0100), Some(Fate::Waits), "exactly at the fork");
+        assert_eq!(of(7, 1, 0x400_0108), Some(Fate::Rewind));
+        assert_eq!(of(7, 2, 0x400_0000), Some(Fate::Rewind), "a timeline that never served");
+        assert_eq!(of(7, 4, 0x800_0000), Some(Fate::Waits));
+        assert_eq!(of(7, 1, 0x2ff_ffff), Some(Fate::Copy));
+        assert_eq!(of(8, 1, 0x900_0000), Some(Fate::Waits), "another database is left alone");
+    }
+}

@@ -1,0 +1,76 @@
+//! `switchover` and `promote`: the order, and the wait until writes are served again.
+
+use crate::args::{self, Output};
+use crate::client::Client;
+use crate::failure::{After, Failure, TIMED_OUT};
+use crate::replicas::print;
+use crate::show;
+use crate::ui::{age, out};
+use std::time::Duration;
+use tidegate_api::{Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRequest, Databases};
+use tidegate_domain::Name;
+
+/// Between two looks at how far it is.
+const LOOK: Duration = Duration::from_millis(100);
+
+pub(crate) async fn switchover(
+    client: &Client,
+    out: Output,
+    flags: &args::DatabaseOrder,
+    to: &str,
+) -> Result<u8, Failure> {
+    give(client, out, flags, DatabaseOrder::Switchover { to: to.to_owned() }).await
+}
+
+pub(crate) async fn promote(client: &Client, out: Output, wish: &args::Promote) -> Result<u8, Failure> {
+    let order = if wish.destroyed.is_empty() {
+        DatabaseOrder::Promote { to: wish.to.clone(), break_glass: wish.loss_bound }
+    } else {
+        DatabaseOrder::Vouch { destroyed: wish.destroyed.clone() }
+    };
+    give(client, out, &wish.order, order).await
+}
+
+async fn give(client: &Client, out: Output, flags: &args::DatabaseOrder, order: DatabaseOrder) -> Result<u8, Failure> {
+    let name = Name::new(&flags.database)
+        .map_err(|e| Failure::usage(format!("no database can be called so: {e}"), "`tidegate replicas` lists them"))?;
+    let reason = flags.reason.clone().unwrap_or_else(|| "a dry run".to_owned());
+    let request = DatabaseRequest { order, reason, dry_run: flags.dry_run };
+    let answer: DatabaseAnswer = client.post(&format!("/v1/databases/{name}/orders"), &request).await?;
+    let Some(epoch) = answer.epoch.filter(|_| !flags.dry_run) else {
+        show(out, &answer, |answer| out!("{}\nnothing was changed", answer.steps.join("\n")))?;
+        return Ok(0);
+    };
+    eprintln!("{}", answer.steps.join("\n"));
+    let ended = tokio::time::timeout(Duration::from_millis(flags.timeout), ended(client, name.as_str(), epoch)).await;
+    let database = ended.map_err(|_| {
+        let why = format!("{name} takes no writes yet after {}", age(flags.timeout));
+        Failure::new(why, "the server goes on; `tidegate replicas -w` shows how far it is").with_code(TIMED_OUT)
+    })??;
+    let found = Databases { api_version: answer.api_version, databases: vec![database.clone()] };
+    show(out, &found, |_| print(&database))?;
+    let why = match answer.to {
+        _ if !database.serves => format!("{name} is BLOCKED"),
+        Some(to) if database.primary.as_ref() != Some(&to) => {
+            format!("{to} did not become primary; another member serves")
+        }
+        Some(_) | None => return Ok(0),
+    };
+    Err(Failure::new(why, format!("`tidegate explain database {name}` says why"))
+        .with_code(Code::PromotionRefused.exit()))
+}
+
+/// The database once it serves or is blocked, in `epoch` or later. A change of the driving server is waited out.
+async fn ended(client: &Client, name: &str, epoch: u64) -> Result<DatabaseLine, Failure> {
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let all = match client.get::<Databases>("/v1/databases").await {
+            Err(failure) if failure.after == After::Again => continue,
+            all => all?.databases,
+        };
+        let is_over = |line: &DatabaseLine| line.epoch >= epoch && (line.serves || line.phase == "blocked");
+        if let Some(line) = all.into_iter().find(|line| line.name == name && is_over(line)) {
+            return Ok(line);
+        }
+    }
+}
