@@ -1,7 +1,7 @@
 //! Verbs and their flags.
 
 use crate::guard::{Cluster, Watchman, exec};
-use crate::{found, serve};
+use crate::{epoch_trigger, found, serve};
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::net::SocketAddr;
@@ -36,6 +36,8 @@ enum Verb {
     Run(Box<Run>),
     /// Writes the first record of a database, whose primary is the member that is named here. Run it beside that member's data.
     Found(Found),
+    /// Has tables refuse writes of a session that states an old epoch. Run it beside the primary; standbys get it by the log.
+    EpochTrigger(epoch_trigger::Flags),
     /// Becomes a program that ends with the process of this number.
     #[command(hide = true)]
     Exec {
@@ -154,6 +156,7 @@ pub fn main() -> ExitCode {
         Verb::Guard(owned) => runtime.block_on(guard(owned)),
         Verb::Run(run) => runtime.block_on(async { serve::serve(*run, stopped()?).await }),
         Verb::Found(found) => runtime.block_on(found::found(found)),
+        Verb::EpochTrigger(flags) => runtime.block_on(epoch_trigger::install(flags)),
         Verb::Exec { guard, program, args } => {
             Err(exec(guard, &program, &args)).with_context(|| format!("{} cannot be started", program.display()))
         }

@@ -6,6 +6,7 @@
 pub mod agent;
 pub mod cli;
 pub mod clock;
+mod epoch_trigger;
 mod found;
 pub mod gate;
 pub mod guard;
