@@ -4,7 +4,8 @@
 use nix::time::{ClockId, clock_gettime};
 
 /// Nanoseconds since boot, sleep included (CLOCK_BOOTTIME).
-pub(crate) fn now_ns() -> u64 {
+#[must_use]
+pub fn now_ns() -> u64 {
     let Ok(t) = clock_gettime(ClockId::CLOCK_BOOTTIME) else { return 0 };
     let seconds = u64::try_from(t.tv_sec()).unwrap_or(0);
     seconds * 1_000_000_000 + u64::try_from(t.tv_nsec()).unwrap_or(0)

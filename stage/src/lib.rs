@@ -8,6 +8,7 @@ mod backend;
 mod bench;
 mod cast;
 mod clock;
+pub mod databases;
 mod demo;
 mod envoy;
 pub mod etcd;

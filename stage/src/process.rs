@@ -32,14 +32,14 @@ pub(crate) struct Recipe {
     pub log: PathBuf,
 }
 
-/// A running program.
+/// A running program. It is killed when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub struct Running {
     /// How it was started.
-    pub recipe: Recipe,
+    pub(crate) recipe: Recipe,
     child: Child,
     /// Its standard input.
-    pub stdin: Option<ChildStdin>,
+    pub(crate) stdin: Option<ChildStdin>,
 }
 
 impl Recipe {
@@ -74,13 +74,13 @@ impl Running {
         self.child.try_wait().ok().flatten().map(|s| s.to_string())
     }
     /// Sends a signal; nothing where it has ended.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         if let Some(pid) = self.child.id().and_then(|p| i32::try_from(p).ok()) {
             let _ = kill(Pid::from_raw(pid), signal);
         }
     }
     /// Kills it and waits for its end.
-    pub(crate) async fn kill(&mut self) {
+    pub async fn kill(&mut self) {
         self.signal(Signal::SIGCONT);
         self.signal(Signal::SIGKILL);
         let _ = tokio::time::timeout(Duration::from_secs(5), self.child.wait()).await;

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::{
-    DecisionDetail, Document, Done, DrainAnswer, DrainRequest, DrainState, Drains, Edges, EventLine, ReloadRequest,
-    Replay, RestoreRequest, RolloutLine, Rollouts, Splits, Status, Verdicts,
+    DatabaseLine, Databases, DecisionDetail, Document, Done, DrainAnswer, DrainRequest, DrainState, Drains, Edges,
+    EventLine, ReloadRequest, Replay, RestoreRequest, RolloutLine, Rollouts, Splits, Status, Verdicts,
 };
 
 /// One class at one group.
@@ -75,6 +75,10 @@ impl Server {
     }
     pub(crate) async fn edges(&self) -> anyhow::Result<Edges> {
         self.get("/v1/edges").await
+    }
+    pub(crate) async fn database(&self, name: &str) -> anyhow::Result<DatabaseLine> {
+        let all: Databases = self.get("/v1/databases").await?;
+        all.databases.into_iter().find(|d| d.name == name).ok_or_else(|| anyhow::anyhow!("no database `{name}`"))
     }
     /// Generation and splits.
     pub(crate) async fn splits(&self) -> anyhow::Result<(u64, Vec<Split>)> {

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Instant;
-use tidegate_databases::postgres::connect;
-use tidegate_databases::{Postgres, bin, left_out};
 use tidegate_domain::{Epoch, Incarnation, MemberId, Members, Millis, Stamp, SyncMode};
 use tidegate_kernel::promote::Times;
 use tidegate_promotion::agent::{self, Agent, Door, Lease};
+use tidegate_stage::databases::postgres::connect;
+use tidegate_stage::databases::{Postgres, bin, left_out};
 use tokio_postgres::{Client, Config, NoTls};
 
 struct Stand {

@@ -5,12 +5,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use replica_agent::clock;
 use replica_agent::guard::{News, Order};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
-use tidegate_databases::postgres::{connect, give, init};
-use tidegate_databases::process::program;
-use tidegate_databases::{Process, bin, left_out, until};
 use tidegate_domain::{Millis, Mono};
+use tidegate_stage::databases::postgres::{connect, init, processes};
+use tidegate_stage::databases::{Ground, Host, Running, bin, left_out, until};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -19,8 +19,8 @@ use tokio_postgres::Config;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 struct Stand {
-    folder: tempfile::TempDir,
-    guard: Process,
+    guard: Running,
+    ground: Arc<Ground>,
     says: Lines<BufReader<OwnedReadHalf>>,
     hears: OwnedWriteHalf,
 }
@@ -31,10 +31,9 @@ impl Stand {
             left_out("no PostgreSQL in /usr/lib/postgresql: `cargo xtask setup` brings it")?;
             return Ok(None);
         };
-        let folder = tempfile::tempdir()?;
-        give(folder.path())?;
-        init(&folder.path().join("data")).await?;
-        let data = folder.path().join("data");
+        let ground = Ground::on_loopback()?;
+        init(&ground.folder().join("data")).await?;
+        let data = ground.folder().join("data");
         let args = [
             Path::new("guard"),
             Path::new("--data"),
@@ -42,13 +41,15 @@ impl Stand {
             Path::new("--bin"),
             &bin,
             Path::new("--run"),
-            folder.path(),
+            ground.folder(),
         ];
-        let guard = Process::start(&program("replica-agent")?, args, &folder.path().join("log"))?;
-        let socket = folder.path().join("guard");
+        let args = args.map(|arg| arg.display().to_string()).into();
+        let guard =
+            ground.start_unprivileged("guard", Host::Member(0), &ground.shared_program("replica-agent")?, args)?;
+        let socket = ground.folder().join("guard");
         let agent = until("the guard listens", PATIENCE, || async { Ok(UnixStream::connect(&socket).await?) }).await?;
         let (says, hears) = agent.into_split();
-        let mut stand = Self { folder, guard, says: BufReader::new(says).lines(), hears };
+        let mut stand = Self { ground, guard, says: BufReader::new(says).lines(), hears };
         assert_eq!(stand.news().await?, News::Stopped);
         Ok(Some(stand))
     }
@@ -60,16 +61,11 @@ impl Stand {
         line.parse().map_err(anyhow::Error::msg)
     }
     fn processes(&self) -> Vec<i32> {
-        let data: PathBuf = self.folder.path().join("data");
-        let all = std::fs::read_dir("/proc")
-            .into_iter()
-            .flatten()
-            .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-        all.filter(|pid: &i32| std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == data)).collect()
+        processes(self.ground.folder())
     }
     /// A client that has written something.
     async fn client(&self) -> Result<tokio_postgres::Client> {
-        let folder = self.folder.path();
+        let folder = self.ground.folder();
         let asked = || async { connect(Config::new().host_path(folder)).await };
         let client = until("PostgreSQL serves", PATIENCE, asked).await?;
         client.batch_execute("create table if not exists t (n int)").await?;

@@ -96,7 +96,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("tidegate-stage", &["tidegate-api", "tidegate-config", "tidegate-proto", "tidegate-xds"]),
     ("tidegate-it", &["*"]),
     ("tidegate-e2e", &["*", "tidegate-stage"]),
-    ("tidegate-databases", &["*", "replica-agent"]),
+    ("tidegate-databases", &["*", "replica-agent", "tidegate-stage"]),
     ("tidegate-benches", &["*", "tidegate-stage"]),
     ("xtask", &[]),
 ];

@@ -1,6 +1,6 @@
 //! One PostgreSQL that was made here. It refuses to run as root, so that root lends it another user.
 
-use crate::until;
+use super::{output, until};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User};
@@ -14,11 +14,13 @@ use tokio_postgres::{Client, Config, NoTls};
 
 /// As whom PostgreSQL runs when the tests run as root.
 const USER: &str = "postgres";
+/// Where Debian has each version.
+const INSTALLED: &str = "/usr/lib/postgresql";
 
 /// The newest PostgreSQL of this machine.
 #[must_use]
 pub fn bin() -> Option<PathBuf> {
-    let found = std::fs::read_dir("/usr/lib/postgresql").ok()?.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
+    let found = std::fs::read_dir(INSTALLED).ok()?.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
     found.filter(|bin| bin.join("postgres").is_file()).max()
 }
 
@@ -26,13 +28,38 @@ pub fn bin() -> Option<PathBuf> {
 #[must_use]
 pub fn lent(program: &Path, last: &str) -> Command {
     let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", last]);
-    if nix::unistd::geteuid().is_root() {
-        command.args(["--reuid", USER, "--regid", USER, "--clear-groups"]);
-    }
-    // what lies in the home of whoever tests is not for the other user
-    command.arg(program).env("HOME", "/").kill_on_drop(true);
+    command.args(unprivileged(program, last)).kill_on_drop(true);
     command
+}
+
+/// The arguments of `setpriv` for that.
+pub(super) fn unprivileged(program: &Path, last: &str) -> Vec<String> {
+    let mut args = vec!["--pdeathsig", last];
+    if nix::unistd::geteuid().is_root() {
+        args.extend(["--reuid", USER, "--regid", USER, "--clear-groups"]);
+    }
+    // The caller's home and working directory may be closed to the other user.
+    args.extend(["env", "--chdir=/", "HOME=/", "LC_ALL=C.UTF-8"]);
+    args.into_iter().map(str::to_owned).chain([program.display().to_string()]).collect()
+}
+
+/// The ids of all processes of the PostgreSQL servers whose data is in or below `folder`.
+#[must_use]
+pub fn processes(folder: &Path) -> Vec<i32> {
+    let all = std::fs::read_dir("/proc").into_iter().flatten();
+    let pids = all.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    let below = |pid: i32, link, dir: &Path| {
+        std::fs::read_link(format!("/proc/{pid}/{link}")).is_ok_and(|to| to.starts_with(dir))
+    };
+    pids.filter(|pid| below(*pid, "cwd", folder) && below(*pid, "exe", Path::new(INSTALLED))).collect()
+}
+
+/// Sends a signal to each of these.
+pub(crate) fn signal_all(folder: &Path, signal: Signal) {
+    for pid in processes(folder) {
+        // It may have ended just now.
+        let _ = kill(Pid::from_raw(pid), signal);
+    }
 }
 
 /// Gives a file or folder to whoever runs PostgreSQL.
@@ -55,9 +82,8 @@ pub async fn init(data: &Path) -> Result<()> {
     let program = bin().context("no PostgreSQL")?.join("initdb");
     let mut command = lent(&program, "KILL");
     command.args(["--no-sync", "--data-checksums", "--auth=trust", "--username=postgres", "--pgdata"]).arg(data);
-    let output = command.output().await?;
-    ensure!(output.status.success(), "initdb: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+    // Each promotion begins a segment, and each rewind copies all of them.
+    output(command.arg("--wal-segsize=1")).await.map(drop)
 }
 
 /// Runs statements in a cluster that nobody serves.
@@ -88,7 +114,7 @@ impl Postgres {
     /// # Errors
     /// When it does not serve in time.
     pub async fn start() -> Result<Self> {
-        let folder = tempfile::tempdir()?;
+        let folder = tempfile::tempdir_in("/tmp")?;
         give(folder.path())?;
         let data = folder.path().join("data");
         init(&data).await?;

@@ -1,0 +1,144 @@
+//! The fleet in whose regions the members stand: its files, an endpoint in each region, and the probers that see these.
+
+use super::ground::{Ground, Host, flags};
+use super::postgres::give;
+use super::{DATABASE, Member, Plan, Server};
+use crate::process::Running;
+use crate::programs::Secrets;
+use anyhow::Result;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// A region of the fleet. The data may be in DE and NL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Region {
+    /// `PROVIDER/REGION`.
+    pub name: &'static str,
+    /// ISO 3166 code.
+    pub jurisdiction: &'static str,
+}
+
+/// A permitted region in each of three clouds.
+pub const EUROPE: [Region; 3] = [
+    Region { name: "aws/eu-central-1", jurisdiction: "DE" },
+    Region { name: "azure/westeurope", jurisdiction: "NL" },
+    Region { name: "gcp/europe-west3", jurisdiction: "DE" },
+];
+/// A region where the data may not be.
+pub const FORBIDDEN: Region = Region { name: "azure/eastus", jurisdiction: "US" };
+const OUTSIDE: &str = "outside/lab";
+
+/// What runs of the fleet.
+#[derive(Debug)]
+pub struct Fleet {
+    /// Where an edge of the group `edge-de` takes requests.
+    pub listener: SocketAddr,
+    /// One for each of [`EUROPE`], then that of [`FORBIDDEN`]. A region is down once its endpoint is killed.
+    pub endpoints: Vec<Running>,
+    _probers_and_references: Vec<Running>,
+}
+
+impl Fleet {
+    /// Writes the folder `fleet` and starts all that it names.
+    pub(super) fn start(ground: &Ground, servers: &[Server], secrets: &Secrets) -> Result<Self> {
+        let stage = ground.program("tidegate-stage")?;
+        let listen = |host| {
+            let at = ground.address(host)?;
+            anyhow::Ok((at, ground.start("listeners", host, &stage, flags(&[("reference", &at)]))?))
+        };
+        let listener = ground.address(Host::Control)?;
+        let (mut places, mut service) = (places(), service(listener));
+        let (mut endpoints, mut others) = (Vec::new(), Vec::new());
+        for (i, Region { name, jurisdiction }) in EUROPE.into_iter().chain([FORBIDDEN]).enumerate() {
+            let serves = "area: europe, capacity: 1000 rps, safeUtilisation: 80 %, costPerMillion: $0.20";
+            places += &document("Region", name, &format!("{{ jurisdiction: {jurisdiction}, {serves} }}"));
+            let (at, process) = listen(Host::Service)?;
+            service += &format!("    - {{ name: app-{i}, region: {name}, host: {}, port: {} }}\n", at.ip(), at.port());
+            endpoints.push(process);
+        }
+        for i in 0..3 {
+            let (at, process) = listen(Host::Reference)?;
+            places +=
+                &document("Reference", &format!("ref-{i}"), &format!("{{ address: \"{at}\", network: net-{i} }}"));
+            others.push(process);
+        }
+        for (i, region) in EUROPE.map(|region| region.name).into_iter().chain([OUTSIDE]).enumerate() {
+            let (name, gossip) = (format!("prober-{i}"), ground.address(Host::Control)?);
+            places += &document("Vantage", &name, &format!("{{ region: {region}, gossip: \"{gossip}\" }}"));
+            let mut args = flags(&[
+                ("--name", &name),
+                ("--gossip", &gossip),
+                ("--keyring", &secrets.keyring.display()),
+                ("--state-dir", &ground.paths.file(&name).display()),
+            ]);
+            args.extend(servers.iter().map(|server| format!("--server=http://{}", server.xds)));
+            args.push("--insecure-plaintext".to_owned());
+            others.push(ground.start(&name, Host::Control, &ground.program("health-prober")?, args)?);
+        }
+        std::fs::create_dir(ground.paths.file("fleet"))?;
+        std::fs::write(ground.paths.file("fleet/places.yaml"), places)?;
+        std::fs::write(ground.paths.file("fleet/service.yaml"), service)?;
+        Ok(Self { listener, endpoints, _probers_and_references: others })
+    }
+}
+
+/// The file that all members share. Servers read all YAML files beside it.
+pub(super) fn database_file(ground: &Ground) -> PathBuf {
+    ground.paths.file(&format!("{DATABASE}.yaml"))
+}
+
+pub(super) fn write_database(ground: &Ground, members: &[Member], plan: &Plan) -> Result<()> {
+    let mut spec = format!("\n  writesWaitFor: {}\n  class: payroll/eu\n  members:\n", plan.writes_wait_for);
+    for (number, Member { name, region, agent, writer, replication, .. }) in members.iter().enumerate() {
+        spec += &format!(
+            "    - name: {name}
+      number: {number}
+      region: {}
+      agent: https://{agent}
+      writer: {writer}
+      replication: {replication}
+",
+            region.name
+        );
+    }
+    std::fs::write(database_file(ground), document("Database", DATABASE, &spec))?;
+    give(&database_file(ground))
+}
+
+fn document(kind: &str, name: &str, spec: &str) -> String {
+    format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {spec}\n")
+}
+
+fn places() -> String {
+    ["aws", "azure", "gcp", "outside"].map(|name| document("Provider", name, "{}")).concat()
+        + &document("Area", "europe", "{ rings: [[europe]] }")
+        + &document("ClientGroup", "edge-de", "{ area: europe, jurisdiction: DE }")
+        + &document("Region", OUTSIDE, "{ jurisdiction: DE, area: europe, vantageOnly: true }")
+}
+
+/// Up to its endpoints.
+fn service(listener: SocketAddr) -> String {
+    format!(
+        "apiVersion: tidegate/v1
+kind: Service
+name: payroll
+spec:
+  listener: {{ name: public, address: {}, port: {} }}
+  domains: [\"payroll.test\"]
+  routes:
+    - {{ prefix: /, timeout: 2s, perTryTimeout: 250ms, retries: 2 }}
+  healthCheck: {{ tcp: {{}}, interval: 500ms, timeout: 500ms, unhealthyAfter: 3, healthyAfter: 2 }}
+  classes:
+    - name: eu
+      permitted: [DE, NL]
+      match: {{ header: {{ name: x-class, value: eu }} }}
+      clientCanSet: false
+      priority: 0
+      demand: {{ edge-de: 1 rps }}
+      migrationCost: $0
+  endpoints:
+",
+        listener.ip(),
+        listener.port()
+    )
+}

@@ -1,0 +1,203 @@
+//! One member of a database: its guard, its agent and its PostgreSQL, each of which can be killed, paused and started again.
+
+use super::ground::{Ground, Host, flags};
+use super::postgres::{bin, connect, give, lent, processes, signal_all, unprivileged};
+use super::{DATABASE, Region, certificate, output};
+use crate::clock::now_ns;
+use crate::process::Running;
+use anyhow::{Context, Result};
+use nix::sys::signal::Signal;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio_postgres::{Client, Config};
+
+/// What runs on a member's machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// `replica-agent run`, with the gate.
+    Agent,
+    /// `replica-agent guard`.
+    Guard,
+    /// All processes of PostgreSQL.
+    Postgres,
+}
+
+/// All parts.
+pub const MACHINE: &[Part] = &[Part::Agent, Part::Guard, Part::Postgres];
+
+/// One member and what runs of it.
+#[derive(Debug)]
+pub struct Member {
+    /// `pg-a`, `pg-b` or `pg-c`.
+    pub name: String,
+    /// Where the fleet has it.
+    pub region: Region,
+    /// Its machine.
+    pub host: Host,
+    /// Its agent's own port.
+    pub agent: SocketAddr,
+    /// Its door for writers.
+    pub writer: SocketAddr,
+    /// For standbys.
+    pub replication: SocketAddr,
+    /// For readers.
+    pub reader: SocketAddr,
+    /// Its metrics.
+    pub metrics: SocketAddr,
+    /// The agent's environment from its next start on.
+    pub env: Vec<(String, String)>,
+    /// `--store` from its next start on.
+    pub(super) store: String,
+    /// When its agent was killed, in ns since boot: its gate closed then without a line in the log.
+    pub(super) killed_ns: Vec<u64>,
+    guard_process: Option<Running>,
+    agent_process: Option<Running>,
+    ground: Arc<Ground>,
+}
+
+impl Member {
+    pub(super) async fn new(ground: &Arc<Ground>, number: usize, region: Region, store: String) -> Result<Self> {
+        let host = Host::Member(number);
+        let member = Self {
+            name: format!("pg-{}", char::from(b'a' + number as u8)),
+            region,
+            host,
+            agent: ground.address(host)?,
+            writer: ground.address(host)?,
+            replication: ground.address(host)?,
+            reader: ground.address(host)?,
+            metrics: ground.address(host)?,
+            env: Vec::new(),
+            store,
+            killed_ns: Vec::new(),
+            guard_process: None,
+            agent_process: None,
+            ground: Arc::clone(ground),
+        };
+        for folder in ["", "run", "state"].map(|name| member.file(name)) {
+            std::fs::create_dir_all(&folder)?;
+            give(&folder)?;
+        }
+        certificate(ground, "agent", &format!("{DATABASE}.{}", member.name), host, &member.file("own.pem")).await?;
+        Ok(member)
+    }
+
+    /// A path in its folder: `state` is its agent's `--state-dir`, and `run` holds its sockets.
+    #[must_use]
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.ground.folder().join(&self.name).join(name)
+    }
+
+    /// PostgreSQL's data.
+    #[must_use]
+    pub fn data(&self) -> PathBuf {
+        self.file("data")
+    }
+
+    /// The ids of its PostgreSQL's processes.
+    #[must_use]
+    pub fn postgres(&self) -> Vec<i32> {
+        processes(&self.data())
+    }
+
+    /// The superuser at PostgreSQL's own socket, behind the gate.
+    ///
+    /// # Errors
+    /// When PostgreSQL does not serve.
+    pub async fn superuser(&self) -> Result<Client> {
+        connect(Config::new().host_path(self.file("run"))).await
+    }
+
+    /// Sends a signal to those of `parts` that run.
+    pub fn signal(&self, parts: &[Part], signal: Signal) {
+        for part in parts {
+            match part {
+                Part::Agent => self.agent_process.iter().for_each(|process| process.signal(signal)),
+                Part::Guard => self.guard_process.iter().for_each(|process| process.signal(signal)),
+                Part::Postgres => signal_all(&self.data(), signal),
+            }
+        }
+    }
+
+    /// Kills `parts` at once: none sees the death of another.
+    pub async fn kill(&mut self, parts: &[Part]) {
+        self.signal(parts, Signal::SIGSTOP);
+        if parts.contains(&Part::Agent) {
+            self.killed_ns.push(now_ns());
+        }
+        self.signal(parts, Signal::SIGKILL);
+        for (part, process) in [(Part::Agent, &mut self.agent_process), (Part::Guard, &mut self.guard_process)] {
+            if let Some(mut process) = process.take_if(|_| parts.contains(&part)) {
+                process.kill().await;
+            }
+        }
+    }
+
+    /// Ends agent and guard as a service manager does, by SIGTERM. PostgreSQL shuts down cleanly.
+    pub async fn stop(&mut self) {
+        for mut process in [self.agent_process.take(), self.guard_process.take()].into_iter().flatten() {
+            process.end(super::PATIENCE).await;
+            self.killed_ns.push(now_ns());
+        }
+    }
+
+    /// Starts guard and agent, unless they run.
+    ///
+    /// # Errors
+    /// When the program is not built.
+    pub fn start(&mut self) -> Result<()> {
+        let (ground, program) = (&self.ground, self.ground.shared_program("replica-agent")?);
+        if self.guard_process.is_none() {
+            let name = format!("{} guard", self.name);
+            self.guard_process = Some(ground.start_unprivileged(&name, self.host, &program, self.verb("guard")?)?);
+        }
+        if self.agent_process.is_none() {
+            let args = [unprivileged(&program, "KILL"), self.verb("run")?, self.which(), self.doors()].concat();
+            let mut recipe = ground.recipe(&format!("{} agent", self.name), self.host, Path::new("setpriv"), args);
+            recipe.env.extend(self.env.iter().cloned());
+            self.agent_process = Some(ground.run(&recipe)?);
+        }
+        Ok(())
+    }
+
+    /// Writes the database's first record, with this member as its primary.
+    pub(super) async fn found(&self) -> Result<()> {
+        let mut command = lent(&self.ground.shared_program("replica-agent")?, "KILL");
+        output(command.args(self.verb("found")?).args(self.which())).await.map(drop)
+    }
+
+    fn verb(&self, verb: &str) -> Result<Vec<String>> {
+        let (data, bin, run) = (self.data(), bin().context("no PostgreSQL")?, self.file("run"));
+        let owned = flags(&[("--data", &data.display()), ("--bin", &bin.display()), ("--run", &run.display())]);
+        Ok([vec![verb.to_owned()], owned].concat())
+    }
+
+    fn which(&self) -> Vec<String> {
+        let config = super::fleet::database_file(&self.ground);
+        let mut args = flags(&[("--config", &config.display()), ("--member", &self.name), ("--store", &self.store)]);
+        args.extend(self.ground.can_cut().then(|| "--insecure-plaintext".to_owned()));
+        args
+    }
+
+    fn doors(&self) -> Vec<String> {
+        let certificate = self.file("own.pem");
+        let mut args = flags(&[
+            ("--state-dir", &self.file("state").display()),
+            ("--listen", &self.agent),
+            ("--writer", &self.writer),
+            ("--replication", &self.replication),
+            ("--reader", &self.reader),
+            ("--metrics", &self.metrics),
+            ("--tls-cert", &certificate.display()),
+            ("--tls-ca", &self.ground.paths.file("ca.pem").display()),
+        ]);
+        // The load speaks plain text, which a door with a certificate takes from loopback alone.
+        args.extend(if self.ground.can_cut() {
+            flags(&[("--standby-sslmode", &"disable")])
+        } else {
+            flags(&[("--standby-sslmode", &"require"), ("--door-cert", &certificate.display())])
+        });
+        args
+    }
+}

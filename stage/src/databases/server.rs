@@ -1,0 +1,78 @@
+//! An `xds-server` that drives the database, or would if the one that does were lost.
+
+use super::certificate;
+use super::ground::{Ground, Host, flags};
+use crate::process::{Recipe, Running};
+use crate::programs::{self, Secrets};
+use crate::topology::ServerAt;
+use anyhow::Result;
+use nix::sys::signal::Signal;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// One server. Probers, edges and people come to it in plain text; it calls agents with its certificate.
+#[derive(Debug)]
+pub struct Server {
+    /// `server-0` and so on.
+    pub name: String,
+    /// Its operator API.
+    pub api: SocketAddr,
+    /// Where edges and probers come.
+    pub xds: SocketAddr,
+    /// Its environment from its next start on.
+    pub env: Vec<(String, String)>,
+    /// `--store` from its next start on.
+    pub(super) store: String,
+    gossip: SocketAddr,
+    secrets: Secrets,
+    process: Option<Running>,
+    ground: Arc<Ground>,
+}
+
+impl Server {
+    pub(super) async fn new(ground: &Arc<Ground>, number: usize, store: String, secrets: Secrets) -> Result<Self> {
+        let (name, host) = (format!("server-{number}"), Host::Control);
+        certificate(ground, "server", &name, host, &ground.paths.file(&format!("{name}.pem"))).await?;
+        let (api, xds, gossip) = (ground.address(host)?, ground.address(host)?, ground.address(host)?);
+        Ok(Self { name, api, xds, env: Vec::new(), store, gossip, secrets, process: None, ground: Arc::clone(ground) })
+    }
+
+    /// Starts it, unless it runs.
+    ///
+    /// # Errors
+    /// When the program is not built.
+    pub fn start(&mut self) -> Result<()> {
+        if self.process.is_none() {
+            self.process = Some(self.ground.run(&self.recipe()?)?);
+        }
+        Ok(())
+    }
+
+    /// Kills it and waits for its end.
+    pub async fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.kill().await;
+        }
+    }
+
+    /// Sends a signal, if it runs.
+    pub fn signal(&self, signal: Signal) {
+        self.process.iter().for_each(|process| process.signal(signal));
+    }
+
+    fn recipe(&self) -> Result<Recipe> {
+        let (paths, place) = (&self.ground.paths, Host::Control.site().0);
+        let at = ServerAt { name: self.name.clone(), place, api: self.api, ads: self.xds, gossip: self.gossip };
+        let mut recipe = programs::server(paths, &self.secrets, &at, Some(self.store.clone()))?;
+        recipe.args.extend(flags(&[
+            ("--databases", &paths.work.display()),
+            ("--tls-cert", &paths.file(&format!("{}.pem", self.name)).display()),
+            ("--tls-ca", &paths.file("ca.pem").display()),
+        ]));
+        recipe.args.push("--tls-optional".to_owned());
+        // It would push the reason out of the last words.
+        recipe.env.push(("RUST_LIB_BACKTRACE".to_owned(), "0".to_owned()));
+        recipe.env.extend(self.env.iter().cloned());
+        Ok(recipe)
+    }
+}
