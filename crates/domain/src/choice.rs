@@ -41,7 +41,7 @@ pub enum Loss {
         /// after the last record can exceed it.
         bytes: u64,
     },
-    /// Nobody can say, and a person accepted that.
+    /// Nobody can say: a person accepted that, or the bound was that of a choice before the last, which is not kept.
     Unknown,
 }
 

@@ -197,7 +197,7 @@ pub struct Roster {
     pub members: Members,
     /// Those that the primary counts, itself included: it asks each of them when the store is away, and only they may follow it.
     pub acknowledged: Members,
-    /// Those that the primary is to stop counting.
+    /// Those that the primary is to stop counting, and not to count again.
     pub leaving: Members,
 }
 

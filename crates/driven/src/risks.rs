@@ -69,7 +69,7 @@ pub(crate) fn risks(database: &Database, picture: &Picture) -> Vec<String> {
         let who = name(database, *id);
         let forbidden = against.iter().filter(|refusal| matches!(refusal, Refusal::Forbidden(_)));
         all.extend(forbidden.map(|why| format!("{who} {why}: take it from the members, and delete its copy")));
-        if record.roster.leaving.has(*id) {
+        if record.roster.leaving.both(record.roster.acknowledged).has(*id) {
             all.push(format!("{who} is silent and still counted: writes would end if the store went away"));
         }
     }

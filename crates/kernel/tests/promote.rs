@@ -381,9 +381,9 @@ fn an_older_timeline_is_behind_wherever_it_stands() {
 }
 
 #[test]
-fn a_standby_may_have_followed_a_candidate_that_never_served() {
+fn a_candidate_that_never_served_may_have_begun_a_timeline() {
     let mut case = Case::fencing();
-    case.record.tried = set(&[C]);
+    case.record.tried = set(&[B]);
     case.says(B, |r| r.timeline = 4);
     assert_eq!(case.phase(), Phase::Promoting(B));
 }
@@ -466,6 +466,7 @@ fn routes_and_members_follow_the_new_primary() {
     case.record.roster.acknowledged = set(&[B, C]);
     assert_eq!(case.step().record, None, "A answers and does not follow yet");
     case.of(A).silent = Limits::DEFAULT.silence;
+    case.record = case.step().record.unwrap();
     assert_eq!(case.phase(), Phase::Steady, "nobody waits for a dead one");
 }
 
@@ -478,9 +479,13 @@ fn who_falls_silent_is_asked_to_leave_and_who_is_back_is_rebuilt() {
     let roster = case.step().record.unwrap().roster;
     assert_eq!((roster.leaving, roster.acknowledged), (set(&[C]), set(&[A, B, C])), "only the primary strikes it");
     // the primary has
-    case.record.roster.acknowledged = set(&[A, B]);
-    assert_eq!(case.step().record, None);
-    case.of(C).silent = Millis(0);
+    case.record.roster = Roster { acknowledged: set(&[A, B]), ..roster };
+    assert_eq!(case.step().record, None, "it stays barred");
+    (case.of(C).silent, case.of(C).answer) = (Millis(0), None);
+    assert_eq!(case.step().record, None, "also for a driver that has just begun");
+    *case.of(C) = member(C, 900);
+    case.record = case.step().record.unwrap();
+    assert_eq!(case.record.roster.leaving, Members::NONE);
     assert_eq!(case.phase(), Phase::Rebuilding);
 }
 
@@ -561,15 +566,64 @@ fn a_candidate_s_first_lease_makes_it_primary() {
 }
 
 #[test]
+fn a_claim_that_was_overtaken_takes_nothing_back() {
+    let record = Case::new(Phase::Steady).record;
+    let sample = Some(Sample { position: Position { timeline: 3, lsn: Lsn(900) }, system: 7, taken: Wall(50_000) });
+    assert_eq!(renew(&record, Incarnation(1), &Claim { sample, ..claim(A, 5, &[A, B, C]) }), Ok(record));
+}
+
+#[test]
+fn a_candidate_whose_data_was_exchanged_gets_no_lease() {
+    let record = Case::new(Phase::Promoting(B)).record;
+    let sample = record.sample.map(|sample| Sample { system: 8, ..sample });
+    assert_eq!(renew(&record, Incarnation(1), &Claim { sample, ..claim(B, 5, &[B]) }), Err(Denied::OtherSystem));
+}
+
+#[test]
+fn the_old_primary_s_own_log_lifts_every_doubt_about_loss() {
+    for mut case in [Case::fencing(), Case::sync()] {
+        (case.alive, case.of(C).answer) = (Some(Wall(99_000)), None);
+        *case.of(A) = member(A, 990);
+        assert!(matches!(case.phase(), Phase::Blocked(_)), "it is back with less than it recorded");
+        *case.of(A) = member(A, 1100);
+        assert_eq!((case.choice().to, case.choice().loss), (A, Loss::Nothing));
+    }
+}
+
+#[test]
+fn a_candidate_that_is_chosen_again_lacks_what_it_lacked() {
+    let mut case = Case::fencing();
+    *case.of(B) = member(B, 950);
+    let first = case.choice();
+    (case.record.choice, case.record.tried) = (Some(first.clone()), set(&[B]));
+    case.says(B, |r| r.timeline = 4);
+    assert_eq!(case.choice().loss, first.loss);
+    case.says(B, |r| r.timeline = 5);
+    assert_eq!(case.against(B), [Refusal::OtherTimeline { has: 5, wants: 3 }], "no epoch has begun that one");
+    case.of(C).permitted = true;
+    case.says(C, |r| r.timeline = 4);
+    assert_eq!(case.against(C), [Refusal::OtherTimeline { has: 4, wants: 3 }], "nobody has told it to");
+}
+
+#[test]
+fn a_heartbeat_from_before_the_clock_was_set_back_tells_no_lag() {
+    let mut case = Case::fencing();
+    case.says(C, |r| r.heartbeat = Some(Wall(300_000)));
+    assert_eq!(case.against(C), [Refusal::LagUnknown]);
+}
+
+#[test]
 fn only_those_that_were_asked_to_leave_may_go() {
     let mut record = Case::new(Phase::Steady).record;
     let store = Incarnation(1);
-    assert_eq!(renew(&record, store, &claim(A, 5, &[A, B])), Err(Denied::Miscounted(set(&[C]))));
+    record.sync = SyncMode { quorum: 1, of: set(&[B, C]) };
     let stranger = MemberId(9);
-    assert_eq!(renew(&record, store, &claim(A, 5, &[A, B, C, stranger])), Err(Denied::Miscounted(set(&[stranger]))));
+    let stale = Claim { sync: SyncMode { quorum: 1, of: set(&[B, stranger]) }, ..claim(A, 5, &[A, B, stranger]) };
+    let next = renew(&record, store, &stale).unwrap();
+    assert_eq!((next.roster, next.sync), (record.roster, record.sync), "a claim by an old roster is put right");
     record.roster.leaving = set(&[C]);
     let next = renew(&record, store, &claim(A, 5, &[A, B])).unwrap();
-    assert_eq!((next.roster.acknowledged, next.roster.leaving), (set(&[A, B]), Members::NONE));
+    assert_eq!((next.roster.acknowledged, next.roster.leaving), (set(&[A, B]), set(&[C])));
     let waits = SyncMode { quorum: 1, of: set(&[C]) };
     let odd = Claim { sync: waits, ..claim(A, 5, &[A, B]) };
     assert_eq!(renew(&record, store, &odd), Err(Denied::Miscounted(set(&[C]))));

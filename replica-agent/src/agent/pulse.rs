@@ -6,7 +6,7 @@ use super::Input;
 use super::sql::{Line, Reading, Sql, Trouble};
 use crate::clock;
 use std::time::Duration;
-use tidegate_promotion::agent::{Event, Senses};
+use tidegate_promotion::agent::{Event, HeartbeatClock, Senses};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -21,6 +21,7 @@ struct Heart {
     line: Option<Line>,
     /// The look before; there is one where it takes writes.
     before: Option<Reading>,
+    clock: HeartbeatClock,
 }
 
 /// Beats for as long as somebody listens, faster while it is `awaited`.
@@ -34,7 +35,7 @@ pub(super) async fn pulse(sql: Sql, mut awaited: watch::Receiver<bool>, inputs: 
             Ok(Some(senses)) if inputs.send(Input::Event(Event::Beat(senses))).await.is_err() => return,
             Ok(_) => trouble = None,
             Err(why) => {
-                heart = Heart::default();
+                heart = Heart { clock: heart.clock, ..Heart::default() };
                 if trouble.as_ref() != Some(&why) {
                     tracing::info!(why, "no heartbeat");
                 }
@@ -56,9 +57,10 @@ impl Heart {
             None => self.line.insert(sql.connect().await?),
         };
         if self.before.is_none() && !line.prepare().await? {
+            self.clock = HeartbeatClock::default();
             return Ok(None);
         }
-        let Some(now) = sql.beat(line, clock::wall()).await? else { return Ok(None) };
+        let Some(now) = sql.beat(line, self.clock.read(clock::wall(), clock::now())).await? else { return Ok(None) };
         // The first look says how far it is, and nothing of others.
         let first = Senses { sample: Some(now.sample()), ..Senses::default() };
         let senses = self.before.as_ref().map_or(first, |before| now.since(before));

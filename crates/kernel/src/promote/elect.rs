@@ -3,7 +3,7 @@
 use super::facts::{Answer, MemberFacts, Replica, Runs};
 use super::{Question, fence};
 use tidegate_domain::{
-    Choice, Health, Loss, LossBound, MemberId, Members, Millis, Mono, Obstacle, Position, Refusal, Sample, Wall,
+    Choice, Epoch, Health, Loss, LossBound, MemberId, Members, Millis, Mono, Obstacle, Position, Refusal, Sample, Wall,
 };
 
 /// What an election comes to.
@@ -80,13 +80,23 @@ fn heir(q: &Question) -> Option<MemberId> {
 /// What is kept of the choice of `m`. `compared`: it was held against a member that has every acknowledged write.
 fn choice(q: &Question, m: &MemberFacts, compared: bool, judged: &[(MemberId, Vec<Refusal>)]) -> Option<Choice> {
     let whole = compared && q.facts.loss_accepted(q.record.stamp) != Some(LossBound::Whatever);
+    let has = replica(q, m).ok()?.position()?;
+    let branched = q.record.sample.is_some_and(|sample| has.timeline > sample.position.timeline);
+    // A timeline that a candidate began looks further than all, and lacks what that candidate lacked.
+    let loss = match q.record.choice.as_ref().filter(|earlier| branched && q.record.tried.has(earlier.to)) {
+        _ if wrote_it_all(q, m.id, has) => Loss::Nothing,
+        Some(earlier) if earlier.to == m.id || (whole && earlier.loss == Loss::Nothing) => earlier.loss,
+        Some(_) => Loss::Unknown,
+        None if whole => Loss::Nothing,
+        None => bound(q, m).unwrap_or(Loss::Unknown),
+    };
     Some(Choice {
         epoch: q.record.stamp.epoch,
         from: q.record.primary,
         to: m.id,
-        planned: whole && q.record.heir.is_some(),
+        planned: whole && loss == Loss::Nothing && q.record.heir.is_some(),
         proof: fence::proof(q, m, &m.answer?)?,
-        loss: if whole { Loss::Nothing } else { bound(q, m).unwrap_or(Loss::Unknown) },
+        loss,
         passed_over: judged.iter().filter(|(id, _)| *id != m.id).cloned().collect(),
     })
 }
@@ -109,7 +119,7 @@ pub(crate) fn outlook(q: &Question) -> Vec<(MemberId, Vec<Refusal>)> {
         out.extend(m.answer.is_some_and(|answer| answer.promised).then_some(Refusal::Promised));
         out.extend(match m.answer.map(|answer| answer.runs) {
             Some(Runs::Standby(replica)) => match replica.position() {
-                Some(has) => foreign(q, &replica).or_else(|| lag(q, has, &replica)),
+                Some(has) => foreign(q, m.id, &replica).or_else(|| lag(q, has, &replica)),
                 None => Some(Refusal::NoPosition),
             },
             Some(Runs::Nothing | Runs::Primary) | None => Some(Refusal::NoPosition),
@@ -132,7 +142,7 @@ fn furthest(q: &Question) -> Result<Option<(MemberId, Position)>, Obstacle> {
     let sync = q.record.sync;
     let position = |id: MemberId| {
         let replica = replica(q, q.facts.member(id)?).ok()?;
-        let ours = foreign(q, &replica).is_none();
+        let ours = foreign(q, id, &replica).is_none();
         ours.then(|| replica.position()).flatten().map(|position| (id, position))
     };
     let read: Vec<(MemberId, Position)> = sync.of.iter().filter_map(position).collect();
@@ -152,10 +162,18 @@ fn furthest(q: &Question) -> Result<Option<(MemberId, Position)>, Obstacle> {
     }
     let (known, needed) = (u32::try_from(read.len()).unwrap_or(u32::MAX), sync.enough());
     if known < needed {
+        if let Some(end) = q.record.primary.and_then(position).filter(|(old, has)| wrote_it_all(q, *old, *has)) {
+            return Ok(read.into_iter().chain([end]).max_by_key(|(_, position)| *position));
+        }
         let silent = sync.of.but(read.iter().map(|(id, _)| *id).collect::<Members>());
         return Err(Obstacle::TooFewRead { read: known, needed, silent });
     }
     Ok(read.into_iter().max_by_key(|(_, position)| *position))
+}
+
+/// It is the old primary, back with its own log: no acknowledged write is missing there.
+fn wrote_it_all(q: &Question, member: MemberId, has: Position) -> bool {
+    q.record.primary == Some(member) && q.record.sample.is_some_and(|sample| has >= sample.position)
 }
 
 /// Acknowledged writes may be lost within limits: no write waits for standbys, or a person accepts it.
@@ -173,11 +191,11 @@ fn refusals(q: &Question, m: &MemberFacts, furthest: Option<(MemberId, Position)
     match replica(q, m) {
         Err(refusal) => out.push(refusal),
         Ok(replica) => {
-            out.extend(foreign(q, &replica));
+            out.extend(foreign(q, m.id, &replica));
             out.extend(match (replica.position(), furthest) {
                 (None, _) => Some(Refusal::NoPosition),
                 (Some(has), Some(furthest)) => behind(has, furthest),
-                (Some(has), None) if may_lose(q) => lag(q, has, &replica),
+                (Some(has), None) if may_lose(q) && !wrote_it_all(q, m.id, has) => lag(q, has, &replica),
                 (Some(_), None) => None,
             });
         }
@@ -222,16 +240,24 @@ fn replica(q: &Question, m: &MemberFacts) -> Result<Replica, Refusal> {
 }
 
 /// Whether its log is another one than the primary's.
-fn foreign(q: &Question, replica: &Replica) -> Option<Refusal> {
+fn foreign(q: &Question, member: MemberId, replica: &Replica) -> Option<Refusal> {
     let Some(sample) = q.record.sample else { return Some(Refusal::NothingRecorded) };
     if replica.system != sample.system {
         return Some(Refusal::OtherSystem { has: replica.system, wants: sample.system });
     }
     let (has, wants) = (replica.timeline, sample.position.timeline);
-    // A candidate that never served may have begun its own, and others may have followed it; a restored record does not know the newest.
-    let explained = !q.record.tried.is_empty() || q.record.primary.is_none();
     let late = has < wants && q.record.sync.quorum > 0;
-    (has != wants && !late && !(has > wants && explained)).then_some(Refusal::OtherTimeline { has, wants })
+    (has != wants && !late && !(has > wants && is_explained(q, member, has)))
+        .then_some(Refusal::OtherTimeline { has, wants })
+}
+
+/// Whether a promotion accounts for a timeline beyond the recorded one; any other was begun by hand. A candidate that never served
+/// may have begun one, numbered as its epoch, and nobody is told to follow it. A restored record does not know the newest.
+fn is_explained(q: &Question, member: MemberId, timeline: u32) -> bool {
+    let (record, epoch) = (q.record, Epoch(timeline.into()));
+    let given_away =
+        record.choice.as_ref().is_some_and(|c| c.epoch == epoch && c.to != member && record.tried.has(c.to));
+    epoch < record.stamp.epoch && !given_away && (record.tried.has(member) || record.primary.is_none())
 }
 
 /// Whether it may lack what a standby acknowledged.
@@ -255,7 +281,8 @@ fn alive(q: &Question, sample: &Sample) -> Wall {
 fn held_until(sample: &Sample, replica: &Replica) -> Option<Wall> {
     // What was received counts though it is not replayed yet: then the recorded position tells more than the heartbeat row.
     let recorded = replica.position().filter(|has| *has >= sample.position).map(|_| sample.taken);
-    replica.heartbeat.max(recorded)
+    // A heartbeat from before that position with a later date: the clock was set back in between, and the row tells nothing.
+    replica.heartbeat.filter(|dated| recorded.is_some() || *dated <= sample.taken).max(recorded)
 }
 
 /// Whether it lacks too much of what the primary wrote before its last sign of life.

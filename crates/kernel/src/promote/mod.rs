@@ -199,8 +199,7 @@ fn serving(q: &Question) -> Result<Event, Calm> {
         return if held.is_some() || q.facts.paused { Err(Calm { wake: None, held }) } else { Ok(Event::Lost) };
     }
     let roster = muster(q);
-    let answers = |m: &&MemberFacts| m.silent < q.limits.silence && !m.destroyed;
-    let here: Members = q.facts.members.iter().filter(answers).map(|m| m.id).collect();
+    let here: Members = q.facts.members.iter().filter(|m| is_here(q, m)).map(|m| m.id).collect();
     let astray = !here.within(q.record.roster.acknowledged);
     match q.record.phase {
         _ if roster != q.record.roster => Ok(Event::Mustered(roster)),
@@ -220,11 +219,17 @@ fn serving(q: &Question) -> Result<Event, Calm> {
 /// a standby that is silent does not cost the primary when the store is away.
 fn muster(q: &Question) -> Roster {
     let old = q.record.roster;
-    let stays = |m: &&MemberFacts| m.silent < q.limits.silence && !m.destroyed;
     let named: Members = q.facts.members.iter().map(|m| m.id).collect();
-    let staying: Members = q.facts.members.iter().filter(stays).map(|m| m.id).collect();
+    let staying: Members = q.facts.members.iter().filter(|m| is_here(q, m)).map(|m| m.id).collect();
     let primary = q.record.primary.map_or(Members::NONE, Members::only);
-    Roster { members: named.and(old.acknowledged), leaving: old.acknowledged.but(staying).but(primary), ..old }
+    // Who has left stays barred while its agent is silent: its PostgreSQL may stream on, and would be counted again.
+    let members = named.and(old.acknowledged);
+    Roster { members, leaving: members.but(staying).but(primary), ..old }
+}
+
+/// Its agent answers. A driver that has just taken over has seen no silence yet, and believes the record until it hears better.
+fn is_here(q: &Question, m: &MemberFacts) -> bool {
+    m.silent < q.limits.silence && !m.destroyed && (m.answer.is_some() || !q.record.roster.leaving.has(m.id))
 }
 
 /// The record after `event`.

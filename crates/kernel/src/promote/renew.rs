@@ -56,8 +56,10 @@ pub enum Denied {
     Superseded(Stamp),
     /// Under this stamp somebody else is primary, or nobody yet.
     NotPrimary,
-    /// It leaves out members that may still follow it, or counts strangers. Read the record and ask again.
+    /// It does not count itself, or standbys that it waits for.
     Miscounted(Members),
+    /// The candidate's data was exchanged for another database's after it was chosen.
+    OtherSystem,
 }
 impl fmt::Display for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -65,6 +67,7 @@ impl fmt::Display for Denied {
             Self::Restored => f.write_str("the store was restored, and the record is of another life of it"),
             Self::Superseded(stamp) => write!(f, "epoch {} is in force", stamp.epoch),
             Self::NotPrimary => f.write_str("the record names another primary, or none yet"),
+            Self::OtherSystem => f.write_str("the data here has another system identifier than the database"),
             Self::Miscounted(members) => write!(f, "the claim miscounts {members}"),
         }
     }
@@ -95,15 +98,24 @@ pub fn renew(record: &Record, store: Incarnation, claim: &Claim) -> Result<Recor
     let roster = record.roster;
     // A new primary begins with those that it has seen to hold all it has. Later only those may go that were asked to.
     let must = if first { Members::only(claim.member) } else { roster.acknowledged.but(roster.leaving) };
-    let wrong = must.but(claim.counts).and(claim.counts.but(roster.members));
-    let wrong = wrong.and(claim.sync.of.but(claim.counts));
+    let wrong = claim.sync.of.and(Members::only(claim.member)).but(claim.counts);
     if !wrong.is_empty() {
         return Err(Denied::Miscounted(wrong));
     }
+    if first && claim.sample.zip(record.sample).is_some_and(|(has, wants)| has.system != wants.system) {
+        return Err(Denied::OtherSystem);
+    }
+    let is_overtaken = |(said, kept): (Sample, Sample)| said.position < kept.position && said.taken < kept.taken;
+    if !first && claim.sample.zip(record.sample).is_some_and(is_overtaken) {
+        // A later claim was here before it, and the bound of a loss hangs on what that one said.
+        return Ok(record.clone());
+    }
+    // A primary learns the roster from its renewals alone. So a claim by an old roster is put right: refused, it would come again for ever.
     let mut next = record.clone();
-    next.roster.acknowledged = claim.counts;
-    next.roster.leaving = roster.leaving.both(claim.counts);
-    next.sync = claim.sync;
+    next.roster.acknowledged = claim.counts.both(roster.members).and(must);
+    next.roster.leaving = roster.leaving.but(Members::only(claim.member));
+    let kept = record.sync.of.both(must.but(claim.counts));
+    next.sync = SyncMode { of: claim.sync.of.both(roster.members).and(kept), ..claim.sync };
     next.sample = claim.sample.or(record.sample);
     next.peak_rate = peak_rate(record, claim.sample);
     if first {

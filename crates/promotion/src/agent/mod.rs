@@ -6,12 +6,14 @@
 
 mod gate;
 mod guard;
+mod heartbeat;
 #[cfg(test)]
 mod tests;
 mod words;
 
 pub use gate::{Closed, Door, Session};
 pub use guard::Guard;
+pub use heartbeat::HeartbeatClock;
 pub use words::{Call, Effect, Event, Senses, Word};
 
 use tidegate_domain::{MemberId, Members, Mono, Roster, Stamp, SyncMode, Wall};

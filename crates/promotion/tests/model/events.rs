@@ -445,6 +445,9 @@ impl Bounds {
         if let Some(m) = members.iter_mut().find(|m| gone.map(id) == Some(m.id)) {
             m.silent = LIMITS.silence;
         }
+        for m in &mut members {
+            m.answer = Some(w.nodes[usize::from(m.id.0)].agent.word(NOW).answer(NOW, NOW, None));
+        }
         let record = w.record.clone();
         let Some(mut next) = self.ask(w, 0, &record, &members) else { return };
         if next.phase != Phase::Steady {
