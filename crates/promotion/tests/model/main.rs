@@ -13,9 +13,9 @@ mod search;
 mod world;
 
 use lies::Lie::{self, *};
-use search::{Outcome, search};
+use search::{Outcome, search, walk};
 use std::time::Instant;
-use world::{Bounds, Restores};
+use world::{Bounds, Restores, World};
 
 /// Two members, one failover, one write that waits for the standby.
 const TWO: Bounds = Bounds {
@@ -91,6 +91,28 @@ fn wider_bounds_keep_the_properties() {
         ("proxies, a crash", Bounds { crashes: 1, ..PROXY }),
     ]);
 }
+
+/// Three members, two drivers, a crash and a restore in one run.
+const ALL_AT_ONCE: Bounds = Bounds { drivers: 2, crashes: 1, restores: Restores::Once, ..THREE };
+
+#[test]
+#[ignore = "takes minutes and some GB: for changes of the rules"]
+fn all_at_once_keeps_the_properties_in_the_first_states() {
+    let outcome = run("three, two drivers, a crash, a restore", &ALL_AT_ONCE, 5_000_000);
+    assert!(outcome.violation.is_none());
+}
+
+/// Breadth first ends there before a failover after a restore does. Walks go that deep, and prove nothing of the ways not taken.
+#[test]
+fn all_at_once_keeps_the_properties_on_long_walks() {
+    let is_through = |w: &World| w.crashes == 0 && w.record.stamp.incarnation.0 > 1 && w.record.primary.is_some();
+    let through = walk(&ALL_AT_ONCE, WALKS, is_through).unwrap_or_else(|v| panic!("{}{}", v.property, v.trace));
+    eprintln!("{through} of {WALKS} walks end with a new primary after a crash and a restore");
+    assert!(through > WALKS / 10);
+    assert!(walk(&Bounds { lies: &[RestoreUnnoticed], ..ALL_AT_ONCE }, WALKS, is_through).is_err());
+}
+
+const WALKS: usize = 5000;
 
 /// What breaks when rules are left out.
 struct Counterexample {

@@ -81,6 +81,34 @@ pub(crate) fn search<M: Model>(model: &M, most: usize) -> Outcome {
     Outcome { states: steps.len(), depth, complete: true, violation: None, stuck }
 }
 
+/// How many actions a walk tries.
+const WALK: usize = 1000;
+
+/// Takes so many random ways, the same ones every time; counts those whose last state is `counted`.
+pub(crate) fn walk<M: Model>(model: &M, walks: usize, counted: impl Fn(&M::State) -> bool) -> Result<usize, Violation> {
+    let (mut count, mut actions) = (0, Vec::new());
+    for walk in 0..walks {
+        let (mut state, mut way) = (model.first(), Vec::new());
+        for step in 0..WALK {
+            actions.clear();
+            model.actions(&state, &mut actions);
+            let action = actions[fingerprint(&(walk, step)) as usize % actions.len()];
+            // In each walk other kinds of action are rare: else the one crash and the one restore would always come first.
+            let rarity = [1, 1, 1, 4, 16][fingerprint(&(walk, std::mem::discriminant(&action))) as usize % 5];
+            if !fingerprint(&(step, walk, rarity)).is_multiple_of(rarity) {
+                continue;
+            }
+            let broken = |property| Violation { property, trace: format!(" · {way:?} · {action:?}") };
+            if let Some(next) = model.after(&state, action).map_err(broken)? {
+                state = next;
+                way.push(action);
+            }
+        }
+        count += usize::from(counted(&state));
+    }
+    Ok(count)
+}
+
 /// Which state leads to which.
 #[derive(Default)]
 struct Ways {
