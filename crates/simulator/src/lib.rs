@@ -10,6 +10,7 @@ mod bytes;
 mod caught;
 pub mod check;
 mod clock;
+pub mod databases;
 pub mod described;
 mod driving;
 mod edges;

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 use tidegate_simulator::run::{self, Outcome, Together};
 use tidegate_simulator::scenario::Scenario;
-use tidegate_simulator::{LEGEND, SHIPPED, judged, model};
+use tidegate_simulator::{LEGEND, SHIPPED, databases, judged, model};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -40,22 +40,25 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
     if from < to { Ok(from..to) } else { Err(bad()) }
 }
 
-/// The shipped scenarios, by name.
-fn shipped() -> Result<Vec<PathBuf>> {
-    let mut all: Vec<PathBuf> = std::fs::read_dir(SHIPPED)
-        .context(SHIPPED)?
+/// The shipped scenarios about a database. They are played when named.
+const DATABASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/databases");
+
+/// The scenarios in a folder, by name.
+fn shipped(folder: &'static str) -> Result<Vec<PathBuf>> {
+    let mut all: Vec<PathBuf> = std::fs::read_dir(folder)
+        .context(folder)?
         .filter_map(|e| e.ok().map(|e| e.path()))
         .filter(|p| p.extension().is_some_and(|e| e == "yaml"))
         .collect();
     all.sort();
-    ensure!(!all.is_empty(), "{SHIPPED} holds no scenario");
+    ensure!(!all.is_empty(), "{folder} holds no scenario");
     Ok(all)
 }
 
 fn chosen(name: &str) -> Result<Vec<PathBuf>> {
     if name == "all" {
         let mut all = Vec::new();
-        for file in shipped()? {
+        for file in shipped(SHIPPED)? {
             if !Scenario::read(&file)?.spec.alone {
                 all.push(file);
             }
@@ -63,12 +66,15 @@ fn chosen(name: &str) -> Result<Vec<PathBuf>> {
         return Ok(all);
     }
     let of_file = Path::new(name);
-    let by_name = Path::new(SHIPPED).join(format!("{name}.yaml"));
-    match [of_file, &by_name].into_iter().find(|p| p.is_file()) {
+    let by_name = |folder| Path::new(folder).join(format!("{name}.yaml"));
+    match [of_file, &by_name(SHIPPED), &by_name(DATABASES)].into_iter().find(|p| p.is_file()) {
         Some(path) => Ok(vec![path.to_path_buf()]),
         None => {
-            let names: Vec<String> =
-                shipped()?.iter().filter_map(|p| Some(p.file_stem()?.to_string_lossy().into_owned())).collect();
+            let names: Vec<String> = [shipped(SHIPPED)?, shipped(DATABASES)?]
+                .iter()
+                .flatten()
+                .filter_map(|p| Some(p.file_stem()?.to_string_lossy().into_owned()))
+                .collect();
             bail!("there is no file and no scenario `{name}`; shipped are: {}", names.join(", "))
         }
     }
@@ -134,9 +140,34 @@ fn tell(
     Ok(())
 }
 
+fn play_database(cli: &Cli, scenario: &databases::Scenario, out: &mut impl Write, held: &mut bool) -> Result<()> {
+    let (began, seeds) = (Instant::now(), dealt(cli.seeds.as_ref(), 1));
+    let outcomes = if cli.trace {
+        vec![databases::run(scenario, seeds.start, true)]
+    } else {
+        databases::run_all(scenario, &seeds.collect::<Vec<_>>())
+    };
+    let report = databases::Report { scenario, named: &cli.scenario, outcomes: &outcomes };
+    *held = report.holds();
+    for outcome in outcomes.iter().filter(|_| cli.trace) {
+        writeln!(out, "{}\ntrace {}", outcome.lines.join("\n"), hex(&outcome.hash))?;
+    }
+    let verdict = if *held { "everything held" } else { "BROKEN" };
+    Ok(writeln!(out, "{report}in {} s: {verdict}", began.elapsed().as_secs())?)
+}
+
+fn hex(hash: &[u8]) -> String {
+    hash.iter().map(|b| format!("{b:02x}")).collect()
+}
+
 /// Plays what is asked for; `held` says whether everything has held so far.
 fn play(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
     let files = chosen(&cli.scenario)?;
+    if let [file] = files.as_slice()
+        && let Some(scenario) = databases::Scenario::read(file)?
+    {
+        return play_database(cli, &scenario, out, held);
+    }
     let (began, n) = (Instant::now(), files.len() as u64);
     let (all, mut unplayed) = (dealt(cli.seeds.as_ref(), n), Vec::new());
     let (mut node_seconds, mut faults, mut verdicts, mut replayed) = (0, 0, 0, 0);
@@ -164,8 +195,7 @@ fn play(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
             for line in &o.lines {
                 writeln!(out, "{line}")?;
             }
-            let hash: String = o.hash.iter().map(|b| format!("{b:02x}")).collect();
-            writeln!(out, "{} events, trace {hash}", o.events)?;
+            writeln!(out, "{} events, trace {}", o.events, hex(&o.hash))?;
         }
         tell(out, &scenario, &named, (&over_all, &outcomes))?;
         for o in &outcomes {
@@ -197,10 +227,15 @@ fn play(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
 }
 
 fn list(out: &mut impl Write) -> Result<()> {
-    for file in shipped()? {
+    for file in shipped(SHIPPED)? {
         let scenario = Scenario::read(&file)?;
         let alone = if scenario.spec.alone { " (played when named, not by `all`)" } else { "" };
         writeln!(out, "{:<22} {}{alone}", scenario.name, scenario.spec.about)?;
+    }
+    for file in shipped(DATABASES)? {
+        if let Some(scenario) = databases::Scenario::read(&file)? {
+            writeln!(out, "{:<22} {} (played when named, not by `all`)", scenario.name, scenario.about())?;
+        }
     }
     Ok(())
 }

@@ -257,6 +257,11 @@ pub(crate) fn moment(at: Nanos) -> String {
 /// # Errors
 /// When one cannot run.
 pub fn run_all(scenario: &Scenario, candidate: &Candidate, seeds: &[u64]) -> Result<Vec<Outcome>> {
+    on_all_cores(seeds, |seed| run(scenario, candidate, seed, false)).into_iter().collect()
+}
+
+/// What `play` makes of each seed, by rising seed.
+pub(crate) fn on_all_cores<T: Send>(seeds: &[u64], play: impl Fn(u64) -> T + Sync) -> Vec<T> {
     let next = AtomicUsize::new(0);
     let all = Mutex::new(Vec::new());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -265,7 +270,7 @@ pub fn run_all(scenario: &Scenario, candidate: &Candidate, seeds: &[u64]) -> Res
             scope.spawn(|| {
                 loop {
                     let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied() else { return };
-                    let outcome = run(scenario, candidate, seed, false);
+                    let outcome = play(seed);
                     all.lock().unwrap_or_else(PoisonError::into_inner).push((seed, outcome));
                 }
             });

@@ -1,0 +1,215 @@
+//! The file of a scenario about one database: its shapes, its faults, and what is expected.
+
+use crate::units::{Length, Share, Span};
+use anyhow::{Context, Result, anyhow, ensure};
+use serde::Deserialize;
+use std::path::Path;
+
+const KIND: &str = "DatabaseScenario";
+
+/// A scenario as its file says it. `docs/simulation.md` explains every key.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Scenario {
+    api_version: String,
+    kind: String,
+    /// What it is called in reports.
+    pub name: String,
+    pub(super) spec: Spec,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Spec {
+    pub(super) about: String,
+    /// The seeds take turns among them.
+    pub(super) shapes: Vec<Shape>,
+    /// Of a message between two machines.
+    pub(super) delay: Span,
+    #[serde(default)]
+    pub(super) faults: Vec<Fault>,
+    #[serde(default)]
+    pub(super) random: Vec<Draw>,
+    pub(super) expect: Expect,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Shape {
+    pub(super) members: u8,
+    pub(super) writes_wait_for: u8,
+    pub(super) controllers: u8,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Draw {
+    pub(super) count: u8,
+    /// That each of the draws takes place; none: all do.
+    pub(super) chance: Option<Share>,
+    pub(super) among: Vec<Fault>,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Expect {
+    /// From the end of the last fault.
+    pub(super) whole_within: Length,
+    pub(super) never_attempted_below: Option<Share>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Fault {
+    /// From the start, from `when`, or from the fault in whose `then` it stands.
+    pub(super) at: Span,
+    pub(super) when: Option<When>,
+    /// None: for ever.
+    pub(super) lasts: Option<Span>,
+    pub(super) what: What,
+    pub(super) of: Whom,
+    /// Which processes of a member are killed or paused; empty: all.
+    #[serde(default)]
+    pub(super) only: Vec<Part>,
+    #[serde(default)]
+    pub(super) then: Vec<Fault>,
+}
+
+/// The next time that the record is written in this phase.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum When {
+    Fencing,
+    Promoting,
+    Routing,
+    Blocked,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum What {
+    Kill,
+    Pause,
+    CutFromStore,
+    CutFromMembers,
+    CutOff,
+    SlowNetwork,
+    ClockForward,
+    ClockBack,
+    Behind,
+    ReplayPaused,
+    WalsenderStopped,
+    WrongTimeline,
+    WrongSystem,
+    DiskFull,
+    Idle,
+    Backup,
+    Restore,
+    Vouch,
+    Add,
+    Remove,
+    Forbid,
+    BreakGlass,
+    Switchover,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Whom {
+    Primary,
+    Standby,
+    Standbys,
+    Candidate,
+    Spare,
+    /// Whom the fault hit in whose `then` this one stands.
+    Same,
+    Controller,
+    Controllers,
+    Store,
+}
+
+/// A process on a member's machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Part {
+    Agent,
+    Guard,
+    Postgres,
+}
+
+impl Scenario {
+    /// Reads the file at `path`; none if it is a scenario of another kind.
+    ///
+    /// # Errors
+    /// When it cannot be read or is faulty: names the file, the key and the fix.
+    pub fn read(path: &Path) -> Result<Option<Self>> {
+        #[derive(Deserialize)]
+        struct Head {
+            kind: String,
+        }
+        let at = || path.display().to_string();
+        let text = std::fs::read_to_string(path).with_context(at)?;
+        let ours = serde_saphyr::from_str::<Head>(&text).is_ok_and(|head| head.kind == KIND);
+        ours.then(|| Self::parse(&text).with_context(at)).transpose()
+    }
+
+    /// What it shows, in one line.
+    #[must_use]
+    pub fn about(&self) -> &str {
+        &self.spec.about
+    }
+
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        let read: Self = serde_saphyr::from_str(text).map_err(|error| anyhow!("{error}"))?;
+        ensure!(read.api_version == "tidegate/v1", "apiVersion: write `tidegate/v1`");
+        ensure!(read.kind == KIND, "kind: write `{KIND}`");
+        ensure!(!read.spec.shapes.is_empty(), "spec.shapes: name at least one");
+        for (i, shape) in read.spec.shapes.iter().enumerate() {
+            ensure!((2..=9).contains(&shape.members), "spec.shapes[{i}].members: write 2 to 9");
+            ensure!(shape.controllers > 0, "spec.shapes[{i}].controllers: write 1 or more");
+            ensure!(shape.writes_wait_for < shape.members, "spec.shapes[{i}].writesWaitFor: write less than `members`");
+        }
+        check(&read.spec.faults, "spec.faults", None)?;
+        for (i, draw) in read.spec.random.iter().enumerate() {
+            ensure!(!draw.among.is_empty(), "spec.random[{i}].among: name at least one fault");
+            check(&draw.among, &format!("spec.random[{i}].among"), None)?;
+        }
+        Ok(read)
+    }
+}
+
+/// Refuses a fault that would do nothing to whom it names.
+fn check(faults: &[Fault], key: &str, before: Option<Whom>) -> Result<()> {
+    for (i, fault) in faults.iter().enumerate() {
+        let of = if fault.of == Whom::Same { before } else { Some(fault.of) };
+        let of = of.with_context(|| format!("{key}[{i}].of: `same` stands only under `then`; name somebody"))?;
+        let member = !matches!(of, Whom::Controller | Whom::Controllers | Whom::Store);
+        let (fits, fix) = match fault.what {
+            What::Kill | What::Pause | What::CutOff | What::CutFromMembers | What::SlowNetwork => (true, ""),
+            What::CutFromStore => (of != Whom::Store, "a member or a controller"),
+            What::Backup | What::Restore | What::BreakGlass => (of == Whom::Store, "`store`"),
+            What::Add => (of == Whom::Spare, "`spare`"),
+            What::ClockForward
+            | What::ClockBack
+            | What::Behind
+            | What::ReplayPaused
+            | What::WalsenderStopped
+            | What::WrongTimeline
+            | What::WrongSystem
+            | What::DiskFull
+            | What::Idle
+            | What::Vouch
+            | What::Remove
+            | What::Forbid
+            | What::Switchover => (member, "a member, such as `standby`"),
+        };
+        ensure!(fits, "{key}[{i}].of: this fault needs {fix}");
+        let has_parts = member && matches!(fault.what, What::Kill | What::Pause);
+        ensure!(
+            has_parts || fault.only.is_empty(),
+            "{key}[{i}].only: is for `kill` and `pause` of a member; remove it"
+        );
+        check(&fault.then, &format!("{key}[{i}].then"), Some(of))?;
+    }
+    Ok(())
+}
