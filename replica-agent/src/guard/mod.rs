@@ -23,6 +23,8 @@ use tokio::process::Child;
 
 /// The longest time between two looks at the clock while there is a deadline: timers stand still while the machine sleeps.
 const LOOK: Duration = Duration::from_millis(100);
+/// For an order that lies in the socket already.
+const UNREAD: Duration = Duration::from_millis(10);
 /// What SIGQUIT is given before everything is killed; both together take less than the half second that drivers wait for.
 const QUIT: Duration = Duration::from_millis(250);
 
@@ -62,7 +64,8 @@ impl Watchman {
                     continue;
                 }
                 () = ended(&mut self.postgres) => Happened::Ended,
-                () = due(self.rule) => Happened::Due,
+                // A guard that stood still reads first what its agent has said meanwhile.
+                () = due(self.rule) => tokio::time::timeout(UNREAD, next(&mut agent)).await.unwrap_or(Happened::Due),
                 order = next(&mut agent) => order,
             };
             let news = match order {
