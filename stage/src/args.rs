@@ -32,10 +32,11 @@ enum Verb {
     },
     /// Measures.
     Bench {
-        /// `failover`, `stories`, `outlive` or `detection`.
+        /// `failover`, `stories`, `outlive`, `promotion` or `detection`.
         name: String,
         /// Runs of each story, or kills at each loss; 20 for `failover`, 3 for `stories`, 12 for `detection`. For `outlive` how
-        /// often a cloud dies, in one of four ways each time: 20.
+        /// often a cloud dies, in one of four ways each time: 20. For `promotion` the kills of a machine, 20; other faults and
+        /// Patroni get a share of that.
         #[arg(long)]
         runs: Option<u32>,
         /// Keep the raw files of every run here, a directory each, for `verify-run`.
@@ -50,8 +51,9 @@ enum Verb {
         #[arg(long, default_value = "benches/targets.toml")]
         targets: PathBuf,
         /// Of `outlive` only this part: `server-in-dead-cloud`, `driver-killed`, `rolling-upgrade` or `move-of-1000`; may be
-        /// repeated.
-        #[arg(long, value_name = "PART", value_parser = crate::bench::OUTLIVE_PARTS)]
+        /// repeated. Of `promotion`: `machine-killed`, `black-holed`, `gray`, `postgres-killed`, `switchover`, `pauses`,
+        /// `store-dead`, `asynchronous` or `gate`.
+        #[arg(long, value_name = "PART")]
         part: Vec<String>,
         /// How clouds die in `outlive`; else in four ways in turn.
         #[arg(long, value_name = "WAY", value_parser = way)]

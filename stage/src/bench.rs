@@ -1,9 +1,11 @@
 //! `bench failover`: the four outages, many times, with the anchor beside. `bench stories`: what people and a dead server
 //! do to requests. `bench outlive`: the cloud dies that holds the driving server. `bench detection`: how soon a killed
-//! member is seen. Owns the rows and their targets; refuses to judge what `summary` did not count.
+//! member is seen. `bench promotion`: faults of a database, beside Patroni.
+//! Owns the rows and their targets; refuses to judge what `summary` did not count.
 
 mod detection;
 mod outlive;
+mod promotion;
 
 use crate::backend::ANCHOR;
 use crate::cast::{Cast, Options};
@@ -14,7 +16,6 @@ use crate::stories::{self, Fault, Story};
 use crate::summary::Run;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
-pub(crate) use outlive::PARTS as OUTLIVE_PARTS;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -31,7 +32,7 @@ const STORIES: [&str; 6] =
 /// What is asked of a bench.
 #[derive(Debug, Clone)]
 pub(crate) struct BenchOptions {
-    /// `failover`, `stories`, `outlive` or `detection`.
+    /// `failover`, `stories`, `outlive`, `promotion` or `detection`.
     pub name: String,
     /// How often each story is played.
     pub runs: u32,
@@ -43,7 +44,7 @@ pub(crate) struct BenchOptions {
     pub plots: Option<PathBuf>,
     /// Raw files of all runs are kept here; else they are counted and removed.
     pub keep: Option<PathBuf>,
-    /// Of `outlive` only these parts; none: all.
+    /// Of `outlive` or `promotion` only these parts; none: all.
     pub parts: Vec<String>,
     /// How clouds die in `outlive`; else in four ways in turn.
     pub way: Option<Fault>,
@@ -51,9 +52,14 @@ pub(crate) struct BenchOptions {
 
 /// Runs, prints, writes. True where every row with a target met it.
 pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
-    if options.name != "outlive" {
-        let none = options.parts.is_empty() && options.way.is_none();
-        anyhow::ensure!(none, "`--part` and `--way` belong to `bench outlive`");
+    anyhow::ensure!(options.way.is_none() || options.name == "outlive", "`--way` belongs to `bench outlive`");
+    for part in &options.parts {
+        let known: &[&str] = match options.name.as_str() {
+            "outlive" => &outlive::PARTS,
+            "promotion" => &promotion::PARTS,
+            _ => anyhow::bail!("`--part` belongs to `bench outlive` and `bench promotion`"),
+        };
+        anyhow::ensure!(known.contains(&part.as_str()), "no part `{part}`; there are: {}", known.join(", "));
     }
     if options.name == "detection" {
         return detection::bench(&options).await;
@@ -70,8 +76,11 @@ pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
             measure_stories(&stage.repeat(&usual(), &stories, options.runs).await?)
         }
         "outlive" => outlive::measured(&mut stage, &options).await?,
+        "promotion" => promotion::measured(&mut stage, &options).await?,
         other => {
-            anyhow::bail!("no bench is called `{other}`; there are `failover`, `stories`, `outlive` and `detection`")
+            anyhow::bail!(
+                "no bench is called `{other}`; there are `failover`, `stories`, `outlive`, `promotion` and `detection`"
+            )
         }
     };
     let machine = stage.machine.clone().ok_or_else(|| anyhow::anyhow!("no run was asked for"))?;

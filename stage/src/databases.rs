@@ -3,6 +3,8 @@
 //! Owns how they are made, loaded, broken and ended. Only what was started here is ended, by its id.
 
 mod cell;
+mod evidence;
+mod faults;
 mod fleet;
 mod ground;
 mod load;
@@ -10,10 +12,13 @@ mod member;
 pub mod patroni;
 pub mod postgres;
 mod server;
+pub(crate) mod stories;
 
 pub use crate::clock::now_ns;
 pub use crate::process::Running;
 pub use cell::{Cell, Plan};
+pub use evidence::Evidence;
+pub use faults::stall_fsync;
 pub use fleet::{EUROPE, FORBIDDEN, Fleet, Region};
 pub use ground::{Ground, Host};
 pub use load::{Ack, Load, app};
@@ -56,7 +61,7 @@ where
 /// # Errors
 /// Says `want` where all is to be tested.
 pub fn left_out(want: &str) -> Result<()> {
-    if std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required") {
+    if crate::real_parts_required() {
         bail!("{want}");
     }
     eprintln!("LEFT OUT: {want}");

@@ -1,9 +1,10 @@
 //! `demo`, `rehearse`, `verify-run`: opens a cast, has stories played, prints and writes what came of it.
 
 use crate::cast::{Cast, Options};
+use crate::databases::stories::{Story as DatabaseStory, outcome};
 use crate::fleet_dir;
 use crate::play::Player;
-use crate::shape::{Ailing, DemoJson, Rollout, Servers, StoryRow};
+use crate::shape::{Ailing, Database, DemoJson, Rollout, Servers, StoryRow};
 use crate::stories::{self, Fault, Story};
 use crate::summary::{self, Run, SEVERAL};
 use crate::timeline::{Icon, Timeline};
@@ -43,7 +44,7 @@ fn chosen(options: &DemoOptions, network: Option<&str>) -> anyhow::Result<Vec<St
     if options.stories.is_empty() {
         return Ok(all.into_iter().filter(|s| options.all || s.short).collect());
     }
-    let names: Vec<&str> = all.iter().map(|s| s.name).collect();
+    let names: Vec<&str> = all.iter().map(|s| s.name).chain(DatabaseStory::ALL.map(DatabaseStory::name)).collect();
     for asked in &options.stories {
         anyhow::ensure!(names.contains(&asked.as_str()), "no story `{asked}`; there are: {}", names.join(", "));
     }
@@ -55,8 +56,28 @@ pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     let started = crate::clock::now_ns();
     // What cannot be played is said before anything is started.
     let wanted = chosen(&options, None)?;
+    let mut databases = DatabaseStory::ALL.to_vec();
+    databases.retain(|s| options.stories.iter().any(|n| n == s.name()) || (options.all && options.stories.is_empty()));
+    anyhow::ensure!(!options.stay || !wanted.is_empty(), "--stay keeps proxies up, and these stories have none");
     fresh(&options.cast.runs)?;
     let timeline = Timeline::new(options.headless);
+    for story in &databases {
+        story.play(&options.cast.runs, &timeline).await?;
+    }
+    if !wanted.is_empty() {
+        traffic(&options, &wanted, &timeline).await?;
+    }
+    let ok = report(&timeline, &options)?;
+    let took = crate::clock::ms_between(started, crate::clock::now_ns()) / 1000;
+    timeline.always(&format!("{} stories in {took} s", wanted.len() + databases.len()));
+    if !options.keep_runs {
+        let _ = std::fs::remove_dir_all(&options.cast.runs);
+    }
+    Ok(ok)
+}
+
+/// Plays the stories that have proxies.
+async fn traffic(options: &DemoOptions, wanted: &[Story], timeline: &Timeline) -> anyhow::Result<()> {
     timeline.title("Tidegate", "three clouds, nine regions, real proxies, real load");
     timeline.say(Icon::Note, "plain text between the parts, and minimum residency is 20 s: this is a demo");
     // Each kind of control plane has a cast of its own.
@@ -64,29 +85,23 @@ pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     parts.retain(|part| wanted.iter().any(|s| s.control() == *part));
     let last = parts.pop().ok_or_else(|| anyhow::anyhow!("no story is to be played"))?;
     for part in parts.clone() {
-        let player = played(&options, part, options.cast.runs.clone(), &timeline).await?;
+        let player = played(options, part, options.cast.runs.clone(), timeline).await?;
         player.cast.close().await;
     }
     let runs = if parts.is_empty() { options.cast.runs.clone() } else { options.cast.runs.join(SEVERAL) };
-    let mut player = played(&options, last, runs, &timeline).await?;
+    let mut player = played(options, last, runs, timeline).await?;
     if options.stay {
         // The longest that an answer can take: all lines of the stories are then written.
         tokio::time::sleep(std::time::Duration::from_millis(5_200)).await;
-        let ok = report(&timeline, &options)?;
+        let ok = report(timeline, options)?;
         if let Err(e) = player.make_whole().await {
             timeline.say(Icon::Broken, &format!("not back to normal: {e:#}"));
         }
         STAYS.get_or_init(|| ok);
-        stay(&player.cast, &timeline).await;
+        stay(&player.cast, timeline).await;
     }
     player.cast.close().await;
-    let ok = report(&timeline, &options)?;
-    let took = crate::clock::ms_between(started, crate::clock::now_ns()) / 1000;
-    timeline.always(&format!("{} stories in {took} s", wanted.len()));
-    if !options.keep_runs {
-        let _ = std::fs::remove_dir_all(&options.cast.runs);
-    }
-    Ok(ok)
+    Ok(())
 }
 
 /// Opens a cast and plays all that is wanted with this control plane.
@@ -124,7 +139,7 @@ fn report(timeline: &Timeline, options: &DemoOptions) -> anyhow::Result<bool> {
 /// A run's directory must not hold another run's lines.
 fn fresh(dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir)?;
-    let used = dir.join(crate::summary::RUN_FILE).exists() || dir.join("marks.jsonl").exists();
+    let used = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER].iter().any(|name| dir.join(name).exists());
     anyhow::ensure!(!used, "{} holds a run already: name an empty directory", dir.display());
     Ok(())
 }
@@ -204,10 +219,10 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
         "over limit",
         "",
     ]);
-    for row in &json.stories {
-        table.add_row(cells(row));
+    table.add_rows(json.stories.iter().filter(|row| row.measures.database.is_none()).map(cells));
+    for table in [table, database_table(&json.stories)].iter().filter(|table| !table.is_empty()) {
+        timeline.always(&format!("\n{table}"));
     }
-    timeline.always(&format!("\n{table}"));
     for fault in &json.faults {
         timeline.always(&format!("  {} the run's files: {fault}", timeline.paint("31", "!")));
     }
@@ -231,9 +246,41 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
             timeline.always(&format!("  {} · {}", row.name, rollout_line(rollout)));
         }
     }
-    let envoy = if json.envoy_version.is_empty() { "no Envoy" } else { &json.envoy_version };
+    let envoy =
+        if json.envoy_version.is_empty() { "no Envoy".to_owned() } else { format!("Envoy {}", json.envoy_version) };
     let verdict = if json.ok { "every invariant held" } else { "an invariant broke" };
-    timeline.always(&format!("{verdict} · Envoy {envoy} · {}", json.network));
+    timeline.always(&format!("{verdict} · {envoy} · {}", json.network));
+}
+
+fn database_table(rows: &[StoryRow]) -> comfy_table::Table {
+    let mut table = comfy_table::Table::new();
+    table.load_style(comfy_table::presets::NOTHING);
+    table.set_header([
+        "story",
+        "promoted",
+        "fence",
+        "writes paused",
+        "acked rows",
+        "lost rows",
+        "log rewound",
+        "loss bound",
+        "",
+    ]);
+    let cells = |row: &StoryRow, found: &Database| {
+        [
+            row.name.clone(),
+            format!("{}{}", found.promoted, if found.break_glass { " by break-glass" } else { "" }),
+            found.fence_proof.clone(),
+            format!("{} ms", found.writes_paused_ms),
+            found.acked_rows.to_string(),
+            found.lost_rows.to_string(),
+            format!("{} bytes", found.diverged_bytes),
+            found.bound_bytes.map_or_else(|| "unknown".to_owned(), |bytes| format!("{bytes} bytes")),
+            if row.broken.is_empty() { "✓" } else { "!" }.to_owned(),
+        ]
+    };
+    table.add_rows(rows.iter().filter_map(|row| Some(cells(row, row.measures.database.as_ref()?))));
+    table
 }
 
 /// What several servers did, in a line.

@@ -10,6 +10,7 @@ mod cast;
 mod clock;
 pub mod databases;
 mod demo;
+pub mod disk;
 mod envoy;
 pub mod etcd;
 mod expect;
@@ -47,4 +48,9 @@ pub(crate) fn random_hex(bytes: usize) -> String {
 /// SHA-256 in hex.
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
     ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().iter().map(|b| format!("{b:02x}")).collect()
+}
+
+/// Whether a test must fail where a real part is missing.
+pub(crate) fn real_parts_required() -> bool {
+    std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required")
 }

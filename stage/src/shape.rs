@@ -47,9 +47,41 @@ impl StoryRow {
     }
 }
 
+/// What a change of primary cost a database's writers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Database {
+    /// The new primary.
+    pub promoted: String,
+    /// From the kill, or the order of a switchover, to the first row that it acknowledged.
+    pub kill_to_first_commit_ms: i64,
+    /// The same from the old primary's last one.
+    pub writes_paused_ms: i64,
+    /// Rows whose commit a client was told of.
+    pub acked_rows: u64,
+    /// Those of them that the new primary lacks.
+    pub lost_rows: u64,
+    /// Bytes of log that the server said may be lost; null: it could not say.
+    pub bound_bytes: Option<u64>,
+    /// The same as a time of writing.
+    pub bound_ms: Option<u64>,
+    /// Rows that the old primary alone had, acknowledged or not, by its divergence report.
+    pub diverged_rows: u64,
+    /// The same in bytes of log.
+    pub diverged_bytes: u64,
+    /// `confirmed-stop`, `lease-waited-out` or `routes-cut`.
+    pub fence_proof: String,
+    /// Why nobody was promoted at first, a sentence each.
+    pub refusals: Vec<String>,
+    /// A person accepted the loss in the end.
+    pub break_glass: bool,
+}
+
 /// What is measured of one set of proxies.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Measures {
+    /// In the stories of databases, which have no proxies.
+    #[serde(flatten)]
+    pub database: Option<Database>,
     /// From the fault to the verdict on all that died.
     pub fault_to_verdict_ms: Option<i64>,
     /// From the fault to the last acknowledgement of all proxies and subscribers.

@@ -59,15 +59,28 @@ pub(crate) struct RunFacts {
 /// Under a run's directory: the part that was played with a server in each provider.
 pub(crate) const SEVERAL: &str = "several-servers";
 
-/// The summary of a run's directory, with that of the part that lies under it.
+/// The summary of a run's directory, with those of the parts that lie under it.
 pub(crate) fn of(dir: &Path) -> anyhow::Result<DemoJson> {
-    let mut all = Run::read(dir)?.summarise();
+    let databases = crate::databases::stories::outcome::rows(dir)?;
+    let mut all = if databases.is_empty() || dir.join(RUN_FILE).exists() {
+        Run::read(dir)?.summarise()
+    } else {
+        DemoJson {
+            ok: true,
+            envoy_version: String::new(),
+            network: "loopback".to_owned(),
+            stories: Vec::new(),
+            faults: Vec::new(),
+        }
+    };
     if dir.join(SEVERAL).join(RUN_FILE).exists() {
         let part = Run::read(&dir.join(SEVERAL))?.summarise();
         all.ok &= part.ok;
         all.stories.extend(part.stories);
         all.faults.extend(part.faults);
     }
+    all.ok &= databases.iter().all(|row| row.broken.is_empty());
+    all.stories.extend(databases);
     Ok(all)
 }
 

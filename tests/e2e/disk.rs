@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
-use tidegate_e2e::parts::SmallDisk;
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Backend, Stand, until};
+use tidegate_stage::disk::SmallDisk;
 
 const MEBIBYTE: u64 = 1024 * 1024;
 

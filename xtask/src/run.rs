@@ -129,7 +129,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
             setup::serf()?;
             as_shipped(name, &rest)
         }
-        "outlive" => as_shipped(name, &rest),
+        "outlive" | "promotion" => as_shipped(name, &rest),
         "plan" => {
             let mut all = vec!["bench", "--package", "tidegate-benches", "--bench", "plan", "--"];
             all.extend(rest);
@@ -138,7 +138,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "prober" => prober::bench(&args),
         "upgrade" => upgrade::bench(&args),
         other => {
-            let known = "`failover`, `stories`, `outlive`, `detection`, `plan`, `prober` and `upgrade`";
+            let known = "`failover`, `stories`, `outlive`, `promotion`, `detection`, `plan`, `prober` and `upgrade`";
             bail!("no bench is called `{other}`; there are {known}")
         }
     }

@@ -58,7 +58,7 @@ pub struct Cell {
     pub store: Etcd,
     /// Endpoints and probers.
     pub fleet: Fleet,
-    api: server_api::Server,
+    pub(super) api: server_api::Server,
     secrets: Secrets,
     /// Where it all runs.
     pub ground: Arc<Ground>,
@@ -92,6 +92,8 @@ impl Cell {
         let first = members.first().context("a database needs a member")?;
         init(&first.data()).await?;
         alone(&first.data(), &format!("create role tidegate_standby superuser replication login; {SCHEMA}")).await?;
+        // Unix time, which the evidence is read by.
+        alone(&first.data(), "alter system set log_line_prefix = '%n '").await?;
         first.found().await?;
         members.iter_mut().try_for_each(Member::start)?;
         let fleet = Fleet::start(&ground, &servers, &secrets)?;
@@ -142,8 +144,9 @@ impl Cell {
     pub async fn steady(&self) -> Result<usize> {
         until("the database is steady", PATIENCE, || async {
             let (_, line) = self.driver().await?;
+            let ready = line.outlook.iter().all(|against| against.runbook == "blocked-forbidden");
             let well = line.members.iter().all(|m| m.counted && m.health == "healthy" && m.position.is_some());
-            ensure!(line.phase == "steady" && line.trouble.is_none() && well, "{line:?}");
+            ensure!(line.phase == "steady" && line.trouble.is_none() && ready && well, "{line:?}");
             let primary = self.members.iter().position(|m| Some(&m.name) == line.primary.as_ref());
             let primary = primary.context("no primary")?;
             let streaming = "select 1 from pg_stat_replication where state = 'streaming'";

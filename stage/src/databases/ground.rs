@@ -163,7 +163,7 @@ impl Ground {
         self.start(name, host, Path::new("setpriv"), [unprivileged(program, "KILL"), args].concat())
     }
 
-    pub(super) fn recipe(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Recipe {
+    fn recipe(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Recipe {
         let (env, log) = (vec![("NO_COLOR".to_owned(), "1".to_owned())], self.paths.log(name));
         Recipe { name: name.to_owned(), place: host.site().0, program: program.to_owned(), args, env, log }
     }

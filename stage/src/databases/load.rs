@@ -20,7 +20,7 @@ use tokio_postgres::{Client, Config};
 pub(super) const SCHEMA: &str = "create role app login; alter role app set log_min_duration_statement = 0; \
     create table written (id int8 primary key); grant all on written to app;";
 /// Between two rows of one client.
-const PACE: Duration = Duration::from_millis(5);
+const PACE: Duration = Duration::from_millis(10);
 /// After a refusal: a first commit is seen at most so much too late.
 const RETRY: Duration = Duration::from_millis(25);
 /// Shared by all loads, which may follow each other on one table. Lower ids are free for tests.
@@ -71,6 +71,11 @@ impl Load {
     #[must_use]
     pub fn failed(&self) -> u64 {
         open(&self.book).failed
+    }
+
+    /// Counts [`Self::failed`] from now on.
+    pub fn forget_failures(&self) {
+        open(&self.book).failed = 0;
     }
 
     /// Waits for the first row that is `wanted`.

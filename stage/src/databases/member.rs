@@ -1,7 +1,7 @@
 //! One member of a database: its guard, its agent and its PostgreSQL, each of which can be killed, paused and started again.
 
 use super::ground::{Ground, Host, flags};
-use super::postgres::{bin, connect, give, lent, processes, signal_all, unprivileged};
+use super::postgres::{bin, connect, give, lent, processes, signal_all};
 use super::{DATABASE, Region, certificate, output};
 use crate::clock::now_ns;
 use crate::process::Running;
@@ -153,10 +153,12 @@ impl Member {
             self.guard_process = Some(ground.start_unprivileged(&name, self.host, &program, self.verb("guard")?)?);
         }
         if self.agent_process.is_none() {
-            let args = [unprivileged(&program, "KILL"), self.verb("run")?, self.which(), self.doors()].concat();
-            let mut recipe = ground.recipe(&format!("{} agent", self.name), self.host, Path::new("setpriv"), args);
-            recipe.env.extend(self.env.iter().cloned());
-            self.agent_process = Some(ground.run(&recipe)?);
+            // Set after the change of user: a preloaded library would make its files as root.
+            let env = self.env.iter().map(|(name, value)| format!("{name}={value}"));
+            let command = env.chain([program.display().to_string()]).collect();
+            let (name, args) =
+                (format!("{} agent", self.name), [command, self.verb("run")?, self.which(), self.doors()]);
+            self.agent_process = Some(ground.start_unprivileged(&name, self.host, Path::new("env"), args.concat())?);
         }
         Ok(())
     }

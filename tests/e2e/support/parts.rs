@@ -1,17 +1,14 @@
-//! What only some tests need: our own edge, a lying prober, a small disk, chance, and the machine for oneself.
+//! What only some tests need: our own edge, a lying prober, chance, and the machine for oneself.
 
 use crate::fleet::vantages;
 use crate::pki;
 use crate::process::{Process, program};
 use crate::stand::{HOME, MACHINE, PATIENCE, Stand, client, flat, free, ip};
-use crate::{real_parts_required, until};
-use anyhow::{Context, Result, bail, ensure};
+use crate::until;
+use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::io::Write;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use tidegate_api::{DecisionDetail, Verdicts};
 use tokio::sync::RwLockWriteGuard;
 
@@ -229,71 +226,4 @@ pub async fn answers(listener: SocketAddr) -> Result<()> {
         Ok(())
     })
     .await
-}
-
-/// A file system of its own, small enough to fill; unmounted when dropped.
-#[derive(Debug)]
-pub struct SmallDisk {
-    at: PathBuf,
-}
-
-impl SmallDisk {
-    /// Mounts `mebibytes` at `at`; none where this machine refuses that.
-    ///
-    /// # Errors
-    /// When it fails for another reason than a missing right, though real parts are required and we are root.
-    pub fn mount(at: &Path, mebibytes: u32) -> Result<Option<Self>> {
-        fs::create_dir_all(at)?;
-        let root = nix::unistd::geteuid().is_root();
-        let options = format!("size={mebibytes}m,mode=0700");
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", &options, "tidegate-test"]).arg(at);
-        let refused = match mount.output() {
-            _ if !root => "mounting needs root".to_owned(),
-            Ok(out) if out.status.success() => return Ok(Some(Self { at: at.to_owned() })),
-            Ok(out) => String::from_utf8_lossy(&out.stderr).trim().to_owned(),
-            Err(error) => error.to_string(),
-        };
-        // A root without the right to mount (a plain container) cannot be given one by any setup.
-        let forbidden = ["permission denied", "not permitted"].iter().any(|w| refused.to_lowercase().contains(w));
-        if root && real_parts_required() && !forbidden {
-            bail!("a small file system could not be mounted: {refused}");
-        }
-        eprintln!("skipped: {refused}");
-        Ok(None)
-    }
-
-    /// Writes until nothing fits any more, but at most `limit` bytes; how many did.
-    ///
-    /// # Errors
-    /// When writing fails for another reason than a full disk.
-    pub fn fill(&self, name: &str, limit: u64) -> Result<u64> {
-        let mut file = fs::File::create(self.at.join(name))?;
-        let mut written = 0;
-        for block in [vec![7_u8; 64 * 1024], vec![7_u8; 512]] {
-            while written < limit {
-                match file.write(&block) {
-                    Ok(n) => written += n as u64,
-                    Err(error) if error.kind() == std::io::ErrorKind::StorageFull => break,
-                    Err(error) => return Err(error.into()),
-                }
-            }
-        }
-        Ok(written)
-    }
-
-    /// Removes what [`Self::fill`] wrote.
-    ///
-    /// # Errors
-    /// When there is no such file.
-    pub fn free(&self, name: &str) -> Result<()> {
-        Ok(fs::remove_file(self.at.join(name))?)
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // Lazily: the server's last files may still be open.
-        let _ = Command::new("umount").arg("-l").arg(&self.at).status();
-    }
 }

@@ -1,0 +1,226 @@
+//! `bench promotion`: what each fault of a database costs its writers, here and under Patroni, in turn on one etcd of three members.
+//!
+//! Owns the plan of the runs and the rows. How each fault is made stands in [`rivals`].
+
+mod rivals;
+
+use super::{BenchOptions, Stage, load_average, row, this_machine};
+use crate::databases::{Cell, Evidence, Ground, MACHINE, Plan, app, postgres};
+use crate::shape::BenchRow;
+use crate::timeline::Timeline;
+use anyhow::{Context, Result, ensure};
+use rivals::{Hiccup, Outage, PEER_PATIENCE, Rivals, Side};
+use std::time::{Duration, Instant};
+
+/// What can be asked for by itself.
+pub(crate) const PARTS: [&str; 9] = [
+    "machine-killed",
+    "black-holed",
+    "gray",
+    "postgres-killed",
+    "switchover",
+    "pauses",
+    "store-dead",
+    "asynchronous",
+    "gate",
+];
+/// Each with the share of `--runs` that it gets: one in so many.
+const OUTAGES: [(&str, Outage, u32); 5] = [
+    ("machine-killed", Outage::MachineKilled, 1),
+    ("black-holed", Outage::BlackHoled, 7),
+    ("gray", Outage::Gray, 7),
+    ("postgres-killed", Outage::PostgresKilled, 7),
+    ("switchover", Outage::Switchover, 4),
+];
+/// Patroni has one run for so many of ours: each takes it three times as long.
+const PEER_EVERY: u32 = 7;
+const PEER: &str = "Patroni 4.1.5";
+const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) async fn measured(stage: &mut Stage, options: &BenchOptions) -> Result<Vec<BenchRow>> {
+    ensure!(options.runs > 0, "--runs: say 1 or more");
+    let wanted = |part: &str| options.parts.is_empty() || options.parts.iter().any(|p| p == part);
+    let parts: String = options.parts.iter().map(|part| format!(" --part {part}")).collect();
+    stage.timeline.always(&format!(
+        "cargo xtask bench promotion --runs {}{parts}\n\
+         peer: {PEER}; ttl 20, loop_wait 1, retry_timeout 3, failsafe_mode, quorum commit; ratio = ours / peer",
+        options.runs
+    ));
+    let mut bench = Bench { timeline: &stage.timeline, runs: options.runs, rows: Vec::new() };
+    let (load, mut network) = (load_average(), "loopback");
+    if wanted("gate") {
+        bench.gate().await?;
+    }
+    if wanted("asynchronous") {
+        let mut cell = Cell::start(Ground::on_loopback()?, &Plan { writes_wait_for: 0, ..Plan::default() }).await?;
+        bench.asynchronous(&mut cell).await.with_context(|| cell.words())?;
+    }
+    if OUTAGES.iter().any(|(part, ..)| wanted(part)) || wanted("pauses") || wanted("store-dead") {
+        let ground = Ground::apart()?;
+        ensure!(ground.can_cut() || !wanted("black-holed"), "`black-holed` needs root: name other parts by --part");
+        network = ground.network.name();
+        let mut rivals = Rivals::start(ground).await?;
+        // What was measured until then is still shown.
+        if let Err(error) = bench.side_by_side(&mut rivals, wanted).await {
+            stage.timeline.always(&format!("{}the bench broke off: {error:#}", rivals.words()));
+            stage.held = false;
+        }
+    }
+    stage.machine = Some(this_machine(load, network));
+    Ok(bench.rows)
+}
+
+struct Bench<'a> {
+    timeline: &'a Timeline,
+    runs: u32,
+    rows: Vec<BenchRow>,
+}
+
+impl Bench<'_> {
+    async fn side_by_side(&mut self, rivals: &mut Rivals, wanted: impl Fn(&str) -> bool) -> Result<()> {
+        for (part, outage, share) in OUTAGES.into_iter().filter(|(part, ..)| wanted(part)) {
+            self.outages(rivals, part, outage, self.runs.div_ceil(share)).await?;
+        }
+        if wanted("store-dead") {
+            for (what, struck) in [("all_reachable", false), ("one_struck", true)] {
+                let failed = rivals.store_dead(30 * SECOND, struck).await?;
+                self.timeline.always(&format!("store-dead, {what}: {failed} writes failed"));
+                self.sum(&format!("store-dead.{what}.failed_writes"), "writes", &[failed as f64]);
+            }
+        }
+        // Before the pauses: a statement in flight while a whole machine sleeps may commit late.
+        let late = rivals.late_commits;
+        if wanted("pauses") {
+            self.pauses(rivals).await?;
+            self.sum("pauses.commits_on_waking", "commits", &[rivals.late_commits.saturating_sub(late) as f64]);
+        }
+        self.sum("synchronous.commits_after_lease", "commits", &[late as f64]);
+        self.sum("synchronous.acked_rows", "rows", &rivals.acked);
+        self.sum("synchronous.lost_rows", "rows", &rivals.lost);
+        rivals.split_brain.iter().for_each(|sign| self.timeline.always(sign));
+        self.sum("synchronous.split_brain", "signs", &[rivals.split_brain.len() as f64]);
+        Ok(())
+    }
+
+    async fn outages(&mut self, rivals: &mut Rivals, part: &str, outage: Outage, runs: u32) -> Result<()> {
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for run in 0..runs {
+            let ms = rivals.outage(Side::Tidegate, outage, run).await?.context("no write was taken any more")?;
+            self.timeline.always(&format!("{part} {} of {runs}: {ms} ms", run + 1));
+            ours.push(ms as f64);
+            if run % PEER_EVERY == 0 {
+                let ms = rivals.outage(Side::Patroni, outage, run).await?;
+                let never = || format!("no commit within {PEER_PATIENCE:?}, which counts as its time");
+                self.timeline.always(&format!("{part}, {PEER}: {}", ms.map_or_else(never, |ms| format!("{ms} ms"))));
+                theirs.push(ms.map_or(PEER_PATIENCE.as_millis() as f64, |ms| ms as f64));
+            }
+        }
+        let what = if outage == Outage::Switchover { "writes_paused_ms" } else { "first_commit_ms" };
+        let (p50, peer, samples) = (median(&mut ours), median(&mut theirs), ours.len() as u64);
+        self.rows.extend([
+            against(row(format!("{part}.{what}.max"), ours, "ms", theirs.last().copied())),
+            BenchRow { samples, ..against(row(format!("{part}.{what}.p50"), vec![p50], "ms", Some(peer))) },
+            BenchRow { samples: theirs.len() as u64, ..row(format!("{part}.of_peer"), vec![p50 / peer], "×", None) },
+        ]);
+        Ok(())
+    }
+
+    async fn pauses(&mut self, rivals: &mut Rivals) -> Result<()> {
+        let paused = [Hiccup::Postgres, Hiccup::Agent, Hiccup::Guard, Hiccup::Machine, Hiccup::Store];
+        let short = [&paused[..], &[Hiccup::StoreLeaderKilled, Hiccup::Fsync]].concat();
+        for (seconds, hiccups) in [(2, &short[..]), (4, &paused[..])] {
+            let mut all = Vec::new();
+            for hiccup in hiccups.repeat(self.runs.div_ceil(20) as usize) {
+                let [ours, theirs] = rivals.hiccup(hiccup, seconds * SECOND).await?;
+                self.timeline.always(&format!("pauses, {hiccup:?} for {seconds} s: {ours:?}; {PEER}: {theirs:?}"));
+                all.push([ours, theirs]);
+            }
+            for (what, harm) in [("self_fences", rivals::Harm::SelfFence), ("failovers", rivals::Harm::Failover)] {
+                let [ours, theirs] = [0, 1].map(|side| all.iter().filter(|both| both[side] == harm).count() as f64);
+                let counted = against(row(format!("pauses.{seconds}s.{what}"), vec![ours], "times", Some(theirs)));
+                self.rows.push(BenchRow { samples: all.len() as u64, ..counted });
+            }
+        }
+        Ok(())
+    }
+
+    /// The standbys get nothing for a second before each kill, so that there is a loss to hold against the bound.
+    async fn asynchronous(&mut self, cell: &mut Cell) -> Result<()> {
+        let (mut lost, mut beyond, mut shares, mut signs) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for _ in 0..self.runs.div_ceil(7) {
+            let (old, load) = (cell.steady().await?, cell.load());
+            load.goes_on_for(2 * SECOND).await?;
+            let primary = &cell.members[old];
+            let others: Vec<&str> =
+                cell.members.iter().map(|m| m.name.as_str()).filter(|n| *n != primary.name).collect();
+            primary.pause_walsenders(&others).await?;
+            let before = primary.diverged("bytes of log");
+            load.goes_on_for(SECOND).await?;
+            cell.members[old].kill(MACHINE).await;
+            load.first(|ack| ack.door != old).await?;
+            cell.members[old].start()?;
+            cell.steady().await?;
+            let promotion = cell.driver().await?.1.last_promotion.context("the server tells of no promotion")?;
+            let evidence = Evidence::gather(cell, &load).await?;
+            let (rows, bytes) = (evidence.lost().count(), cell.members[old].diverged("bytes of log") - before);
+            self.timeline
+                .always(&format!("asynchronous: {rows} rows and {bytes} bytes lost; {}", promotion.sentence()));
+            lost.push(rows as f64);
+            beyond.push(evidence.lost_beyond(promotion.safe_until_ms) as f64);
+            shares.push(bytes as f64 / promotion.bound_bytes.unwrap_or(0).max(1) as f64);
+            signs.push(evidence.split_brain().len() as f64);
+        }
+        self.sum("asynchronous.lost_rows", "rows", &lost);
+        self.sum("asynchronous.lost_rows_beyond_bound", "rows", &beyond);
+        self.rows.push(row("asynchronous.lost_bytes_of_bound.max".to_owned(), shares, "×", None));
+        self.sum("asynchronous.split_brain", "signs", &signs);
+        Ok(())
+    }
+
+    /// The two ways are asked in turn, so that whatever else the machine does hits both alike.
+    async fn gate(&mut self) -> Result<()> {
+        const QUERIES: usize = 20_000;
+        let cell = Cell::start(Ground::on_loopback()?, &Plan::default()).await?;
+        let primary = &cell.members[cell.steady().await?];
+        primary.superuser().await?.batch_execute("alter role app reset log_min_duration_statement").await?;
+        let (socket, door) = (primary.file("run"), primary.writer);
+        let ask = async move {
+            let ways = [postgres::connect(tokio_postgres::Config::new().host_path(socket)).await?, app(door).await?];
+            let select = [ways[0].prepare("select 1").await?, ways[1].prepare("select 1").await?];
+            let mut took = [Vec::new(), Vec::new()];
+            for way in [0, 1].repeat(QUERIES) {
+                let begun = Instant::now();
+                ways[way].query_one(&select[way], &[]).await?;
+                took[way].push(begun.elapsed().as_secs_f64() * 1e6);
+            }
+            anyhow::Ok(took.map(|mut took| median(&mut took)))
+        };
+        // On one thread, so that the client wakes no other.
+        let run = move || tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(ask);
+        let [bare, gated] = tokio::task::spawn_blocking(run).await??;
+        for (what, value) in [("bare_socket", bare), ("through_gate", gated), ("added", gated - bare)] {
+            self.rows.push(BenchRow {
+                samples: QUERIES as u64,
+                ..row(format!("gate.{what}_us.p50"), vec![value], "µs", None)
+            });
+        }
+        Ok(())
+    }
+
+    fn sum(&mut self, id: &str, unit: &str, samples: &[f64]) {
+        self.rows.push(BenchRow {
+            samples: samples.len() as u64,
+            ..row(id.to_owned(), vec![samples.iter().sum()], unit, None)
+        });
+    }
+}
+
+fn against(row: BenchRow) -> BenchRow {
+    BenchRow { peer: Some(PEER.to_owned()), ..row }
+}
+
+/// Sorts `samples`, of which there is one at least.
+fn median(samples: &mut [f64]) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples[(samples.len() - 1) / 2]
+}

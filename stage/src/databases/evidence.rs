@@ -1,0 +1,171 @@
+//! What clients, gates and PostgreSQL say of one run, laid side by side. The server's own word is not asked for.
+//!
+//! All times are ns since boot: every part runs on this machine.
+
+use super::load::kept;
+use super::{Ack, Cell, Load};
+use crate::clock::now_ns;
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// What the guard may take to stop PostgreSQL after a lease.
+const GUARD_NS: u64 = 500_000_000;
+/// PostgreSQL's log cuts its times to this.
+const MILLISECOND: u64 = 1_000_000;
+
+/// A time in which one gate let writers in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    door: usize,
+    epoch: u64,
+    from_ns: u64,
+    to_ns: u64,
+}
+
+/// The raw facts of a run.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Evidence {
+    /// What clients were told.
+    pub acks: Vec<Ack>,
+    /// The rows that the primary had at the end.
+    kept: BTreeSet<i64>,
+    /// By the agents' logs, in the order of their beginning.
+    spans: Vec<Span>,
+    /// Member and time of each commit of the role `app`, by PostgreSQL's logs.
+    commits: Vec<(usize, u64)>,
+    /// When the machine booted, in ns since 1970.
+    boot_ns: u64,
+}
+
+impl Evidence {
+    /// Reads the table and the logs. No agent may be paused: it has not logged the end of its lease yet.
+    ///
+    /// # Errors
+    /// When no member serves, or a gate's line cannot be read.
+    pub async fn gather(cell: &Cell, load: &Load) -> Result<Self> {
+        let boot_ns = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos() as u64 - now_ns();
+        let acks = load.acks();
+        let mut all = Self { acks, kept: kept(&cell.writer().await?).await?, boot_ns, ..Self::default() };
+        for (door, member) in cell.members.iter().enumerate() {
+            let log = |part: &str| cell.ground.log(&format!("{} {part}", member.name));
+            all.commits.extend(commits(&log("guard")).map(|unix_ns| (door, unix_ns.saturating_sub(boot_ns))));
+            all.spans.extend(spans(door, &log("agent"), &member.killed_ns)?);
+        }
+        all.spans.sort_by_key(|span| span.from_ns);
+        Ok(all)
+    }
+
+    /// Acknowledged rows that the primary does not have.
+    pub fn lost(&self) -> impl Iterator<Item = &Ack> {
+        self.acks.iter().filter(|ack| !self.kept.contains(&ack.id))
+    }
+
+    /// How many of these were promised to be kept: those acknowledged before `safe_until_ms` (since 1970), or all without it.
+    #[must_use]
+    pub fn lost_beyond(&self, safe_until_ms: Option<i64>) -> usize {
+        let safe =
+            |ack: &&Ack| safe_until_ms.is_none_or(|ms| self.boot_ns + ack.acked_ns < ms.unsigned_abs() * MILLISECOND);
+        self.lost().filter(safe).count()
+    }
+
+    /// Each sign that there were two primaries, in a sentence.
+    #[must_use]
+    pub fn split_brain(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        for (a, b) in self.spans.iter().zip(self.spans.iter().skip(1)) {
+            if b.from_ns < a.to_ns {
+                found.push(format!("two gates were open at once: {a:?} and {b:?}"));
+            }
+            if b.epoch < a.epoch || (b.epoch == a.epoch && b.door != a.door) {
+                found.push(format!("a gate opened under a used epoch: {b:?} after {a:?}"));
+            }
+        }
+        let passed = |ack: &Ack, s: &Span| s.door == ack.door && s.from_ns <= ack.acked_ns && ack.sent_ns <= s.to_ns;
+        let stray = self.acks.iter().find(|ack| !self.spans.iter().any(|span| passed(ack, span)));
+        found.extend(stray.map(|ack| format!("a closed gate acknowledged {ack:?}")));
+        found
+    }
+
+    /// Commits after a member's lease, and after the time that its guard has. None: PostgreSQL logged no commit at all.
+    #[must_use]
+    pub fn late_commits(&self) -> Option<usize> {
+        let covers = |s: &Span, (door, at): (usize, u64)| {
+            s.door == door && s.from_ns <= at + MILLISECOND && at <= s.to_ns.saturating_add(GUARD_NS)
+        };
+        let late = self.commits.iter().filter(|commit| !self.spans.iter().any(|span| covers(span, **commit)));
+        (!self.commits.is_empty()).then(|| late.count())
+    }
+}
+
+/// A gate also closes when its agent is killed.
+fn spans(door: usize, log: &str, killed_ns: &[u64]) -> Result<Vec<Span>> {
+    let mut all: Vec<Span> = Vec::new();
+    for line in log.lines() {
+        let field = |key: &str| {
+            let value = line.split_whitespace().find_map(|word| word.strip_prefix(key)?.parse::<u64>().ok());
+            value.with_context(|| format!("no `{key}` in: {line}"))
+        };
+        if line.contains("the gate opens") {
+            let from_ns = field("boottime_ns=")?;
+            let to_ns = killed_ns.iter().copied().find(|at| *at >= from_ns).unwrap_or(u64::MAX);
+            all.push(Span { door, epoch: field("epoch=")?, from_ns, to_ns });
+        } else if line.contains("the gate closes") {
+            all.last_mut().context("a gate closes that never opened")?.to_ns = field("boottime_ns=")?;
+        }
+    }
+    Ok(all)
+}
+
+/// In ns since 1970, by `log_line_prefix = '%n '`.
+fn commits(log: &str) -> impl Iterator<Item = u64> {
+    let done = log.lines().filter(|line| line.contains("duration:") && line.contains("insert into written"));
+    done.filter_map(|line| line.split(' ').next()?.replace('.', "").parse::<u64>().ok()?.checked_mul(MILLISECOND))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+
+    /// The first member serves from 1 s until it is killed at 3 s, the second from 8 s to 10 s.
+    fn failover() -> Evidence {
+        let first = spans(0, "INFO the gate opens epoch=1 boottime_ns=1000000000", &[5, 3 * SECOND]);
+        let second = "the gate opens epoch=2 boottime_ns=8000000000\nthe gate closes epoch=2 boottime_ns=10000000000";
+        let ack = |id, door, at| Ack { id, door, sent_ns: at * SECOND, acked_ns: at * SECOND + 1 };
+        let log = "3.499 LOG:  duration: 1 ms  statement: insert into written\n7.000 STATEMENT:  insert into written";
+        Evidence {
+            acks: vec![ack(1, 0, 2), ack(2, 1, 9)],
+            kept: [1, 2].into(),
+            spans: [first.unwrap(), spans(1, second, &[]).unwrap()].concat(),
+            commits: commits(log).map(|at| (0, at)).collect(),
+            boot_ns: 100 * SECOND,
+        }
+    }
+
+    #[test]
+    fn each_sign_of_two_primaries_is_found() {
+        let found = |change: fn(&mut Evidence)| {
+            let mut evidence = failover();
+            change(&mut evidence);
+            evidence.split_brain().concat()
+        };
+        assert_eq!(found(|_| ()), "");
+        assert!(found(|e| e.spans[0].to_ns = 8 * SECOND + 1).contains("open at once"));
+        assert!(found(|e| e.spans[1].epoch = 1).contains("used epoch"));
+        assert!(found(|e| e.acks[1].door = 0).contains("closed gate"));
+        assert!(found(|e| e.spans.clear()).contains("closed gate"), "logs that say nothing prove nothing");
+    }
+
+    #[test]
+    fn lost_rows_and_late_commits_are_counted() {
+        let mut evidence = failover();
+        assert_eq!((evidence.lost_beyond(None), evidence.late_commits()), (0, Some(0)));
+        evidence.kept.remove(&1);
+        evidence.commits.push((0, 4 * SECOND));
+        assert_eq!([None, Some(102_001), Some(102_000)].map(|safe| evidence.lost_beyond(safe)), [1, 1, 0]);
+        assert_eq!(evidence.late_commits(), Some(1));
+    }
+}

@@ -1,0 +1,90 @@
+//! The raw file of a database's story, and its row in the summary. The demo and `verify-run` both count here.
+
+use super::Story;
+use crate::clock::ms_between;
+use crate::databases::Evidence;
+use crate::shape::{Database, Measures, StoryRow};
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use tidegate_api::PromotionLine;
+
+/// Under a run's directory: a file for each story.
+pub(crate) const FOLDER: &str = "databases";
+
+/// What was written down. The primary was the first member.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Outcome {
+    /// The kill, or the order of a switchover; ns since boot.
+    pub fault_ns: u64,
+    pub refusals: Vec<String>,
+    pub break_glass: bool,
+    /// What the server claims.
+    pub promotion: Option<PromotionLine>,
+    pub diverged_rows: u64,
+    pub diverged_bytes: u64,
+    /// Why the story did not come to its end.
+    pub failure: Option<String>,
+    pub evidence: Evidence,
+}
+
+/// A row for each story that has its file under `runs`.
+pub(crate) fn rows(runs: &Path) -> Result<Vec<StoryRow>> {
+    let row = |story: Story| {
+        let path = file(runs, story);
+        let outcome: Outcome =
+            serde_json::from_slice(&std::fs::read(&path)?).with_context(|| path.display().to_string())?;
+        let (database, broken) = (outcome.measures(), outcome.broken());
+        let measures = Measures { database, ..Measures::default() };
+        Ok(StoryRow { name: story.name().to_owned(), measures, anchor: None, skipped: None, broken })
+    };
+    Story::ALL.into_iter().filter(|story| file(runs, *story).exists()).map(row).collect()
+}
+
+fn file(runs: &Path, story: Story) -> PathBuf {
+    runs.join(FOLDER).join(format!("{}.json", story.name()))
+}
+
+impl Outcome {
+    pub(super) fn write(&self, runs: &Path, story: Story) -> Result<()> {
+        std::fs::create_dir_all(runs.join(FOLDER))?;
+        Ok(std::fs::write(file(runs, story), serde_json::to_vec(self)?)?)
+    }
+
+    fn measures(&self) -> Option<Database> {
+        let (acks, promotion) = (&self.evidence.acks, self.promotion.as_ref()?);
+        let (last, first) = (acks.iter().rfind(|ack| ack.door == 0)?, acks.iter().find(|ack| ack.door != 0)?);
+        Some(Database {
+            promoted: promotion.to.clone(),
+            kill_to_first_commit_ms: ms_between(self.fault_ns, first.acked_ns),
+            writes_paused_ms: ms_between(last.acked_ns, first.acked_ns),
+            acked_rows: acks.len() as u64,
+            lost_rows: self.evidence.lost().count() as u64,
+            bound_bytes: promotion.bound_bytes,
+            bound_ms: promotion.bound_ms,
+            diverged_rows: self.diverged_rows,
+            diverged_bytes: self.diverged_bytes,
+            fence_proof: promotion.fence_proof.clone(),
+            refusals: self.refusals.clone(),
+            break_glass: self.break_glass,
+        })
+    }
+
+    fn broken(&self) -> Vec<String> {
+        let (None, Some(promotion), Some(found)) = (&self.failure, &self.promotion, self.measures()) else {
+            return vec![self.failure.clone().unwrap_or_else(|| "no other member took writes".to_owned())];
+        };
+        let mut broken = self.evidence.split_brain();
+        let beyond = self.evidence.lost_beyond(promotion.safe_until_ms);
+        if beyond > 0 {
+            broken.push(format!("{beyond} acknowledged rows are lost that were said to be kept"));
+        }
+        if found.lost_rows > 0 && found.bound_bytes < Some(found.diverged_bytes) {
+            broken.push(format!("{} bytes of log are lost: more than the bound", found.diverged_bytes));
+        }
+        if found.lost_rows > found.diverged_rows {
+            broken.push(format!("{} rows are lost, and {} reported", found.lost_rows, found.diverged_rows));
+        }
+        broken
+    }
+}
