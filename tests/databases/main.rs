@@ -3,3 +3,6 @@
 mod failover;
 mod gate;
 mod guard;
+mod operations;
+mod refusals;
+mod trial;

@@ -1,0 +1,77 @@
+//! What operators do: a switchover and an upgrade, a restore of the store, and the demo's stories.
+
+use crate::trial::{CELLS, MISSING, SECOND, Trial};
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+use tidegate_stage::databases::{Cell, DATABASE, Ground, MACHINE, Plan, left_out, output};
+use tokio::process::Command;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
+    Trial::run(Plan::default(), async |t| {
+        let (backup, first) = (t.cell.ground.folder().join("store.backup"), t.primary);
+        t.cell.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
+        let heir = &t.cell.members[t.standbys()[0]].name;
+        t.cell.tidegate(&["switchover", DATABASE, "--to", heir, "--reason", "upgrade"]).await?;
+        t.recover("a switchover").await?;
+        t.cell.members[first].stop().await;
+        t.cell.members[first].start()?;
+        t.cell.steady().await?;
+        t.undisturbed(SECOND).await?;
+
+        // The backup names an old epoch and the wrong primary.
+        let epoch = t.cell.driver().await?.1.epoch;
+        t.cell.restore_store(&backup).await?;
+        t.recover("a restore").await?;
+        ensure!(t.cell.driver().await?.1.epoch > epoch, "an epoch is used again");
+
+        let backup = backup.with_extension("newer");
+        t.cell.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
+        t.old().kill(MACHINE).await;
+        t.cell.restore_store(&backup).await?;
+        t.standbys().into_iter().try_for_each(|i| t.cell.members[i].start())?;
+        t.cell.servers[0].start()?;
+        let destroyed = t.old().name.clone();
+        t.blocked(&format!("restored, and {destroyed} ha")).await?;
+        let vouched =
+            t.cell.tidegate(&["promote", DATABASE, "--destroyed", &destroyed, "--reason", "burnt down"]).await;
+        // The new server may still wait for its probers then, and goes on by itself.
+        vouched.or_else(|said| if said.to_string().contains("is fenced") { Ok(String::new()) } else { Err(said) })?;
+        t.fails_over().await?;
+        // A new machine takes its place.
+        std::fs::remove_dir_all(t.old().data())?;
+        Ok(std::fs::remove_dir_all(t.old().file("state"))?)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn the_demo_s_stories_hold_and_their_files_give_the_same_summary() -> Result<()> {
+    if !Cell::is_possible() {
+        return left_out(MISSING);
+    }
+    let _turn = CELLS.acquire().await?;
+    let ground = Ground::on_loopback()?;
+    let stage = async |args: &[&str]| {
+        let mut command = Command::new(ground.program("tidegate-stage")?);
+        output(command.current_dir(ground.folder()).args(args).args(["--json", "summary.json"])).await?;
+        anyhow::Ok(serde_json::from_slice::<Value>(&std::fs::read(ground.folder().join("summary.json"))?)?)
+    };
+    for (name, loses) in [
+        ("database-failover", false),
+        ("database-switchover", false),
+        ("lag-refused", true),
+        ("forbidden-candidate", true),
+    ] {
+        let summary = stage(&["demo", "--story", name, "--runs", name]).await?;
+        ensure!(summary == stage(&["verify-run", name]).await?, "the files say another thing than {summary:#}");
+        let story = &summary["stories"][0];
+        let some = |key: &str| story[key].as_u64().map(|n| n > 0).with_context(|| format!("no {key} in {story:#}"));
+        ensure!(
+            some("kill_to_first_commit_ms")? && some("acked_rows")? && story["fence_proof"].is_string(),
+            "{story:#}"
+        );
+        ensure!(some("lost_rows")? == loses && some("bound_bytes")? == loses, "{story:#}");
+    }
+    Ok(())
+}
