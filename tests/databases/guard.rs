@@ -135,3 +135,15 @@ async fn postgres_goes_with_its_guard() -> Result<()> {
     assert!(gone.since(begun) <= Millis(2000));
     Ok(())
 }
+
+#[tokio::test]
+async fn a_stop_right_after_a_start_leaves_nothing_running() -> Result<()> {
+    let Some(mut stand) = Stand::new().await? else { return Ok(()) };
+    for _ in 0..10 {
+        stand.order(Order::Start(None)).await?;
+        stand.order(Order::Stop).await?;
+        assert_eq!([stand.news().await?, stand.news().await?], [News::Runs, News::Stopped]);
+        assert!(stand.processes().is_empty());
+    }
+    Ok(())
+}

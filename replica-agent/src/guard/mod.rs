@@ -140,8 +140,9 @@ impl Watchman {
         self.cluster.end(QUIT).await;
         self.rule.rest();
         if let Some(mut postgres) = self.postgres.take() {
-            // a child that has ended is waited for, or it stays as a zombie
-            let _ = postgres.wait().await;
+            // One that was started just now is not in the data folder yet, and was not found. It may have children by now.
+            let _ = postgres.kill().await;
+            self.cluster.end(Duration::ZERO).await;
             let took: Millis = clock::now().since(begun);
             tracing::info!(%took, "PostgreSQL is stopped");
         }
