@@ -4,9 +4,10 @@
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
-use tidegate_api::EventLine;
+use tidegate_api::tokens::hex;
+use tidegate_api::{self as api, EventLine};
 use tidegate_controller::{Told, told_again};
-use tidegate_record::Entry;
+use tidegate_record::{Decision, Entry, MoveSummary};
 use tokio::sync::broadcast;
 
 /// So many are kept for who comes later; older ones are in the journal.
@@ -72,6 +73,36 @@ impl Events {
 #[must_use]
 pub fn event_line(entry: &Entry) -> EventLine {
     line(told_again(entry))
+}
+
+fn move_sentence(m: &MoveSummary) -> String {
+    let MoveSummary { class, group, kind, share, why } = m;
+    format!("{}: {share} of {class} at {group} moves: {why}", kind.word())
+}
+
+/// A decision as readers are told it, as far as that takes no replay.
+#[must_use]
+pub fn decision_head(decision: &Decision) -> api::DecisionDetail {
+    api::DecisionDetail {
+        api_version: api::VERSION.to_owned(),
+        line: api::DecisionLine {
+            id: decision.id,
+            at_ms: decision.at.0,
+            generation: decision.generation,
+            summary: decision.summary.clone(),
+        },
+        moves: decision.moves.iter().map(move_sentence).collect(),
+        term: decision.term,
+        fleet: hex(&decision.fleet.0),
+        policy: hex(&decision.policy),
+        kernel: decision.kernel_version.clone(),
+        input: decision.input.to_string(),
+        output: hex(&decision.output_hash),
+        verdicts: Vec::new(),
+        places: Vec::new(),
+        acked_after_ms: None,
+        same_kernel: true,
+    }
 }
 
 fn line(told: Told) -> EventLine {

@@ -21,7 +21,7 @@ mod tests;
 mod wire;
 
 pub use behind::Behind;
-pub use events::{Events, event_line};
+pub use events::{Events, decision_head, event_line};
 pub use follow::{Followed, Home, behind, lead, resign, tell_journal, watch};
 pub use greetings::Greetings;
 pub use names::Names;

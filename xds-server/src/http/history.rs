@@ -20,8 +20,8 @@ use tidegate_api::tokens::{PARTS, hex};
 use tidegate_api::words;
 use tidegate_api::{ApiError, Code, EventLine};
 use tidegate_controller::history;
-use tidegate_peers::event_line;
-use tidegate_record::{Decision, Entry, EntryBody, MoveSummary, encode_cycle_output, read_input};
+use tidegate_peers::{decision_head, event_line};
+use tidegate_record::{Entry, EntryBody, encode_cycle_output, read_input};
 use tidegate_store::Store;
 use tokio_stream::wrappers::BroadcastStream;
 use utoipa::{IntoParams, ToSchema};
@@ -181,34 +181,6 @@ pub(super) struct Decisions {
     decisions: Vec<api::DecisionDetail>,
 }
 
-fn move_sentence(m: &MoveSummary) -> String {
-    let MoveSummary { class, group, kind, share, why } = m;
-    format!("{}: {share} of {class} at {group} moves: {why}", kind.word())
-}
-
-fn head(decision: &Decision) -> api::DecisionDetail {
-    api::DecisionDetail {
-        api_version: api::VERSION.to_owned(),
-        line: api::DecisionLine {
-            id: decision.id,
-            at_ms: decision.at.0,
-            generation: decision.generation,
-            summary: decision.summary.clone(),
-        },
-        moves: decision.moves.iter().map(move_sentence).collect(),
-        term: decision.term,
-        fleet: hex(&decision.fleet.0),
-        policy: hex(&decision.policy),
-        kernel: decision.kernel_version.clone(),
-        input: decision.input.to_string(),
-        output: hex(&decision.output_hash),
-        verdicts: Vec::new(),
-        places: Vec::new(),
-        acked_after_ms: None,
-        same_kernel: true,
-    }
-}
-
 #[utoipa::path(get, path = "/v1/decisions", params(Page), responses((status = 200, body = Decisions)))]
 pub(super) async fn decisions(_: Caller, State(app): State<Arc<App>>, Asked(page): Asked<Page>) -> Answered<Decisions> {
     let model = app.model()?;
@@ -217,7 +189,7 @@ pub(super) async fn decisions(_: Caller, State(app): State<Arc<App>>, Asked(page
     let newest = model.decision.as_ref().map_or(0, |d| d.id).max(tried);
     let limit = page.limit.unwrap_or(LISTED);
     let found = read(&app, move |store| Ok(history::decisions(store, page.after, newest, limit)?)).await?;
-    let decisions = found.iter().map(head).collect();
+    let decisions = found.iter().map(decision_head).collect();
     Ok(Json(Decisions { api_version: api::VERSION.to_owned(), decisions }))
 }
 
@@ -235,7 +207,7 @@ pub(super) async fn decision(
     .await?
     .ok_or_else(|| none_such(id))?;
     let output = tidegate_kernel::cycle(&input);
-    let mut detail = head(&decision);
+    let mut detail = decision_head(&decision);
     detail.same_kernel = tidegate_record::output_hash(&output) == decision.output_hash;
     detail.places = words::places(&input.fleet, &output.report, |_, _| true, tidegate_kernel::why::sentence);
     let verdict = |v| words::verdict(&input.fleet, v, &input.view.reports, input.now);
