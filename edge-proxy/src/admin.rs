@@ -76,6 +76,7 @@ async fn config_dump(State(admin): State<Admin>) -> Json<Value> {
         "unbound": source.unbound,
         "routes": table.routes.keys().collect::<Vec<_>>(),
         "clusters": clusters,
+        "database_routes": admin.shared.relays.dump(),
     }))
 }
 

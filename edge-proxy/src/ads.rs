@@ -175,6 +175,7 @@ impl Subscriber {
         }
         let before = [TypeUrl::Eds, TypeUrl::Rds].map(|t| (t, self.state.wanted(t)));
         let refused = self.take(&update);
+        self.shared.relays.cuts_done().await;
         if refused.is_empty() {
             count("ack");
             client.ack(&update.token).await?;

@@ -21,6 +21,7 @@ mod load;
 mod metrics;
 mod model;
 mod proxy;
+mod relay;
 mod retry;
 mod shared;
 mod state;
@@ -155,6 +156,8 @@ impl Edge {
         // Again: the subscription may have opened one meanwhile.
         self.listeners.stop_all();
         let finished = tokio::time::timeout(grace, self.listeners.tasks.wait()).await.is_ok();
+        // No route moves here any more: a session must not outlive the edge that would cut it.
+        self.shared.relays.follow(std::iter::empty());
         self.reporter.abort();
         self.helpers.iter().for_each(JoinHandle::abort);
         finished

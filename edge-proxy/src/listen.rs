@@ -3,7 +3,7 @@
 //! Owns accepting: each listener has its own proxy and its own shutdown, so that one can go while the others stay.
 //! Refuses connections over a written limit rather than running out of files.
 
-use crate::model::ListenerSpec;
+use crate::model::{ListenerSpec, Serves};
 use crate::proxy::Edge;
 use crate::shared::Shared;
 use arc_swap::ArcSwap;
@@ -125,8 +125,8 @@ impl Listeners {
             }
         }
         for (name, of) in running.iter() {
-            if let Some(spec) = wanted.get(name) {
-                of.routes.store(Arc::new(spec.routes.clone()));
+            if let Some(routes) = wanted.get(name).and_then(ListenerSpec::routes) {
+                of.routes.store(Arc::new(routes.clone()));
             }
         }
     }
@@ -146,9 +146,12 @@ impl Listeners {
 
     fn start(&self, spec: &ListenerSpec, wanted: SocketAddr, listener: TcpListener) -> std::io::Result<Running> {
         let bound = listener.local_addr()?;
-        let routes = Arc::new(ArcSwap::from_pointee(spec.routes.clone()));
+        let routes = Arc::new(ArcSwap::from_pointee(spec.routes().cloned().unwrap_or_default()));
         let edge = Edge { shared: Arc::clone(&self.shared), routes: Arc::clone(&routes) };
-        let proxy = Arc::new(http_proxy(&self.conf, edge));
+        let proxy = match spec.serves {
+            Serves::Http(_) => Proxy::Http(Arc::new(http_proxy(&self.conf, edge))),
+            Serves::Tcp { .. } => Proxy::Tcp(spec.name.as_str().into()),
+        };
         let (stop, stopping) = watch::channel(false);
         let accept = Accept {
             proxy,
@@ -174,9 +177,17 @@ fn listen(address: SocketAddr, reuse_port: bool) -> std::io::Result<TcpListener>
     socket.listen(BACKLOG)
 }
 
+/// Who takes the connections of a listener.
+#[derive(Clone)]
+enum Proxy {
+    Http(Arc<HttpProxy<Edge>>),
+    /// The TCP route of this name.
+    Tcp(Arc<str>),
+}
+
 /// The accept loop of one listener.
 struct Accept {
-    proxy: Arc<HttpProxy<Edge>>,
+    proxy: Proxy,
     stopping: watch::Receiver<bool>,
     shared: Arc<Shared>,
     connections: Arc<AtomicUsize>,
@@ -205,8 +216,10 @@ impl Accept {
             }
         }
         self.take_the_rest(listener);
-        tokio::time::sleep(LINGER).await;
-        self.proxy.http_cleanup().await;
+        if let Proxy::Http(proxy) = &self.proxy {
+            tokio::time::sleep(LINGER).await;
+            proxy.http_cleanup().await;
+        }
     }
 
     /// To its client a connection in the queue stands: closing the socket would reset it. So the queue is emptied first,
@@ -235,12 +248,24 @@ impl Accept {
             return;
         }
         metrics.connections.inc();
+        let counted = Counted(Arc::clone(&self.shared), Arc::clone(&self.connections));
+        match self.proxy.clone() {
+            Proxy::Http(proxy) => self.serve_http(socket, proxy, counted),
+            Proxy::Tcp(route) => {
+                self.tasks.spawn(async move {
+                    counted.0.relays.serve(&route, socket).await;
+                    drop(counted);
+                });
+            }
+        }
+    }
+
+    fn serve_http(&self, socket: TcpStream, proxy: Arc<HttpProxy<Edge>>, counted: Counted) {
         let _ = socket.set_nodelay(true);
         let digest = SocketDigest::from_raw_fd(socket.as_raw_fd());
         let mut stream = Stream::from(socket);
         stream.set_socket_digest(digest);
-        let (proxy, stopping) = (Arc::clone(&self.proxy), self.stopping.clone());
-        let counted = Counted(Arc::clone(&self.shared), Arc::clone(&self.connections));
+        let stopping = self.stopping.clone();
         self.tasks.spawn(async move {
             let _counted = counted;
             Service::<HttpProxy<Edge>>::handle_event(Box::new(stream), proxy, stopping).await;

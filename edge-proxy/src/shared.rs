@@ -5,6 +5,7 @@
 use crate::balance::{Cluster, Memory};
 use crate::metrics::Metrics;
 use crate::model::RouteTable;
+use crate::relay::Relays;
 use arc_swap::ArcSwap;
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<Metrics>,
     /// What all clusters know of endpoints and places.
     pub(crate) memory: Memory,
+    pub(crate) relays: Relays,
     pub(crate) stall: Stall,
     pub(crate) draining: AtomicBool,
     source: Mutex<Source>,
@@ -57,6 +59,7 @@ impl Shared {
             table: ArcSwap::default(),
             metrics,
             memory: Memory::default(),
+            relays: Relays::default(),
             stall: Stall::default(),
             draining: AtomicBool::new(false),
             source: Mutex::default(),

@@ -7,7 +7,7 @@
 
 use crate::balance::Cluster;
 use crate::lkg::{Saved, SavedResource};
-use crate::model::{self, Assignment, ClusterSpec, ListenerSpec, Refused, RouteTable};
+use crate::model::{self, Assignment, ClusterSpec, ListenerSpec, Refused, RouteTable, Serves, TcpCluster};
 use crate::shared::{Shared, Slot, Table};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -35,6 +35,7 @@ struct Held {
 pub(crate) struct State {
     held: BTreeMap<TypeUrl, BTreeMap<String, Held>>,
     clusters: BTreeMap<String, Arc<ClusterSpec>>,
+    tcp_clusters: BTreeMap<String, Arc<TcpCluster>>,
     assignments: BTreeMap<String, Arc<Assignment>>,
     pub(crate) listeners: BTreeMap<String, ListenerSpec>,
     routes: BTreeMap<String, Arc<RouteTable>>,
@@ -67,7 +68,7 @@ impl State {
         for name in removed {
             // What a cluster or a listener still points to is kept: gone endpoints or routes are no news to act upon.
             let gone = match type_url {
-                TypeUrl::Cds => next.clusters.remove(name).is_some(),
+                TypeUrl::Cds => next.clusters.remove(name).is_some() || next.tcp_clusters.remove(name).is_some(),
                 TypeUrl::Lds => next.listeners.remove(name).is_some(),
                 TypeUrl::Eds => !next.wanted(TypeUrl::Eds).contains(name) && next.assignments.remove(name).is_some(),
                 TypeUrl::Rds => !next.wanted(TypeUrl::Rds).contains(name) && next.routes.remove(name).is_some(),
@@ -83,16 +84,53 @@ impl State {
 
     fn take_in(&mut self, type_url: TypeUrl, name: &str, value: &Bytes) -> Result<(), Refused> {
         match type_url {
-            TypeUrl::Cds => drop(self.clusters.insert(name.to_owned(), Arc::new(model::cluster(name, value)?))),
+            TypeUrl::Cds => match model::tcp_cluster(name, value)? {
+                Some(cluster) => {
+                    self.tcp_clusters.insert(name.to_owned(), Arc::new(cluster));
+                    self.clusters.remove(name);
+                }
+                None => {
+                    self.clusters.insert(name.to_owned(), Arc::new(model::cluster(name, value)?));
+                    self.tcp_clusters.remove(name);
+                }
+            },
             TypeUrl::Eds => {
                 let assignment = model::assignment(name, value)?;
                 self.within_the_law(name, &assignment)?;
                 self.assignments.insert(name.to_owned(), Arc::new(assignment));
             }
-            TypeUrl::Lds => drop(self.listeners.insert(name.to_owned(), model::listener(name, value)?)),
+            TypeUrl::Lds => {
+                let listener = model::listener(name, value)?;
+                self.may_replace(&listener)?;
+                self.listeners.insert(name.to_owned(), listener);
+            }
             TypeUrl::Rds => drop(self.routes.insert(name.to_owned(), Arc::new(model::route_table(name, value)?))),
         }
         Ok(())
+    }
+
+    /// A listener keeps its protocol, and a server that lags cannot lead writers back to an old primary.
+    fn may_replace(&self, new: &ListenerSpec) -> Result<(), Refused> {
+        let name = &new.name;
+        let Some(old) = self.listeners.get(name) else { return Ok(()) };
+        if old.routes().is_some() != new.routes().is_some() {
+            return model::refused(format!("listener `{name}` cannot change between HTTP and TCP"));
+        }
+        match (new.epoch().unwrap_or(0), old.epoch()) {
+            (offered, Some(held)) if offered < held => model::refused(format!(
+                "listener `{name}`: epoch {offered} is older than {held}, which this edge holds (if the database was \
+                 founded anew, restart the edge)"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Listener, epoch and cluster of every TCP route.
+    fn tcp_routes(&self) -> impl Iterator<Item = (&str, Option<u64>, &TcpCluster)> {
+        self.listeners.iter().filter_map(|(name, listener)| {
+            let Serves::Tcp { cluster, epoch } = &listener.serves else { return None };
+            Some((name.as_str(), *epoch, &**self.tcp_clusters.get(cluster)?))
+        })
     }
 
     /// Every endpoint of an assignment stands where each class that uses it permits.
@@ -115,7 +153,7 @@ impl State {
     pub(crate) fn wanted(&self, type_url: TypeUrl) -> BTreeSet<String> {
         match type_url {
             TypeUrl::Eds => self.clusters.values().map(|c| c.assignment.clone()).collect(),
-            TypeUrl::Rds => self.listeners.values().map(|l| l.routes.clone()).collect(),
+            TypeUrl::Rds => self.listeners.values().filter_map(|l| l.routes().cloned()).collect(),
             TypeUrl::Cds | TypeUrl::Lds => BTreeSet::from(["*".to_owned()]),
         }
     }
@@ -132,8 +170,11 @@ impl State {
     /// The listener has its routes, and every cluster that they lead to has its endpoints.
     pub(crate) fn is_warm(&self, listener: &str) -> bool {
         let routed = |name: &str| self.clusters.get(name).is_some_and(|c| self.assignments.contains_key(&c.assignment));
-        let routes = self.listeners.get(listener).and_then(|l| self.routes.get(&l.routes));
-        routes.is_some_and(|r| r.clusters().all(routed))
+        self.listeners.get(listener).is_some_and(|listener| match &listener.serves {
+            Serves::Http(routes) => self.routes.get(routes).is_some_and(|r| r.clusters().all(routed)),
+            // Without its cluster it closes what comes; a database holds up neither readiness nor the state on disk.
+            Serves::Tcp { .. } => true,
+        })
     }
 
     /// Every listener can serve.
@@ -157,12 +198,16 @@ impl State {
             value: held.value.clone(),
         };
         let all = self.held.iter().flat_map(|(t, held)| held.iter().map(|(n, h)| resource(*t, n, h)));
+        // The primary may be another one by the next start: a writer route comes from a server alone.
+        let leads_writers = |r: &SavedResource| {
+            r.type_url == TypeUrl::Lds.as_str() && self.listeners.get(&r.name).is_some_and(|l| l.epoch().is_some())
+        };
         Saved {
             group: group.to_owned(),
             wall_ms: u64::try_from(wall.as_millis()).unwrap_or(u64::MAX),
             generation,
             server: server.to_owned(),
-            resources: all.collect(),
+            resources: all.filter(|r| !leads_writers(r)).collect(),
         }
     }
 
@@ -190,6 +235,9 @@ impl State {
     pub(crate) fn commit(&mut self, change: Change, shared: &Shared) {
         let table = shared.table.load_full();
         *self = change.next;
+        if matches!(change.type_url, TypeUrl::Cds | TypeUrl::Lds) {
+            shared.relays.follow(self.tcp_routes());
+        }
         let touched = |spec: &ClusterSpec| match change.type_url {
             TypeUrl::Cds => change.names.contains(&spec.name),
             TypeUrl::Eds => change.names.contains(&spec.assignment),

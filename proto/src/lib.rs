@@ -53,6 +53,20 @@ pub mod metadata {
     pub const PERMITTED: &str = "permitted";
     /// The one entry of [`PERMITTED`] that stands for every country.
     pub const ANYWHERE: &str = "*";
+    /// On clusters: [`TCP`] for those of databases; absent for HTTP.
+    pub const PROTOCOL: &str = "protocol";
+    /// The one value of [`PROTOCOL`].
+    pub const TCP: &str = "tcp";
+    /// On the filter chain of a database's writer route: the epoch, in decimal digits. Such a route is never kept on disk.
+    pub const EPOCH: &str = "epoch";
+}
+
+/// TCP keepalive on both sides of a session to a database, alike at Envoy and at the edge.
+pub mod keepalive {
+    /// Silence before the first probe, and between two, in seconds.
+    pub const INTERVAL_SECONDS: u32 = 5;
+    /// Unanswered probes that end the session.
+    pub const PROBES: u32 = 3;
 }
 
 /// Names of `EndpointLoadMetricStats` in load reports.

@@ -96,7 +96,7 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, Refused> 
     })
 }
 
-fn permitted(name: &str, of: &Cluster) -> Result<Option<BTreeSet<String>>, Refused> {
+pub(super) fn permitted(name: &str, of: &Cluster) -> Result<Option<BTreeSet<String>>, Refused> {
     // Silence is not "anywhere": a field that was lost on the way must not open every border.
     let Some(value) = field(of.metadata.as_ref(), metadata::PERMITTED) else {
         return refused(format!("cluster `{name}`: it does not say where its class is permitted (`*` for anywhere)"));

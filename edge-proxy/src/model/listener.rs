@@ -1,23 +1,61 @@
-//! A listener: an address, and the name of the routes for what comes in there.
+//! A listener: an address, and the routes or the TCP cluster behind it.
 //!
 //! Refuses TLS and filters that it would have to ignore.
 
 use super::assignment::socket_address;
-use super::{Refused, refused};
-use envoy_types::pb::envoy::config::listener::v3::{Listener, filter};
+use super::{Refused, refused, text};
+use envoy_types::pb::envoy::config::listener::v3::{FilterChain, Listener, filter};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
     HttpConnectionManager, http_connection_manager::RouteSpecifier,
 };
+use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier};
 use prost::{Message, Name};
 use std::net::SocketAddr;
+use tidegate_proto::metadata;
 
 /// A listener as it was accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ListenerSpec {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
-    /// Name of its route configuration.
-    pub(crate) routes: String,
+    pub(crate) serves: Serves,
+}
+
+/// What comes in at a listener.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Serves {
+    /// Requests, for the route configuration of this name.
+    Http(String),
+    /// Sessions of a database; those of writers belong to an epoch.
+    Tcp { cluster: String, epoch: Option<u64> },
+}
+
+impl ListenerSpec {
+    /// Name of its route configuration, if it serves HTTP.
+    pub(crate) fn routes(&self) -> Option<&String> {
+        match &self.serves {
+            Serves::Http(routes) => Some(routes),
+            Serves::Tcp { .. } => None,
+        }
+    }
+
+    /// Its epoch, if it is a writer route.
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        match self.serves {
+            Serves::Http(_) => None,
+            Serves::Tcp { epoch, .. } => epoch,
+        }
+    }
+}
+
+fn tcp(name: &str, chain: &FilterChain, config: &[u8]) -> Result<Serves, Refused> {
+    let proxy = TcpProxy::decode(config).map_err(|e| Refused(format!("listener `{name}`: not a TcpProxy: {e}")))?;
+    let (Some(ClusterSpecifier::Cluster(cluster)), None) = (proxy.cluster_specifier, proxy.tunneling_config) else {
+        return refused(format!("listener `{name}`: only plain TCP to one cluster is understood"));
+    };
+    let epoch = text(chain.metadata.as_ref(), metadata::EPOCH).map(|digits| digits.parse()).transpose();
+    let epoch = epoch.map_err(|_| Refused(format!("listener `{name}`: its epoch is not a number")))?;
+    Ok(Serves::Tcp { cluster, epoch })
 }
 
 pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, Refused> {
@@ -40,6 +78,9 @@ pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, Refused
     let Some(filter::ConfigType::TypedConfig(config)) = &filter.config_type else {
         return refused(format!("listener `{name}`: filter `{}` has no configuration", filter.name));
     };
+    if config.type_url == TcpProxy::type_url() {
+        return Ok(ListenerSpec { serves: tcp(name, chain, &config.value)?, name: of.name, address });
+    }
     if config.type_url != HttpConnectionManager::type_url() {
         return refused(format!("listener `{name}`: filter `{}` is not understood", filter.name));
     }
@@ -51,5 +92,5 @@ pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, Refused
     if let Some(other) = manager.http_filters.iter().find(|f| f.name != "envoy.filters.http.router") {
         return refused(format!("listener `{name}`: HTTP filter `{}` is not understood", other.name));
     }
-    Ok(ListenerSpec { name: of.name, address, routes: rds.route_config_name.clone() })
+    Ok(ListenerSpec { name: of.name, address, serves: Serves::Http(rds.route_config_name.clone()) })
 }

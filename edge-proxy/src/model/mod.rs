@@ -7,13 +7,15 @@ mod assignment;
 mod cluster;
 mod listener;
 mod routes;
+mod tcp;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use assignment::Locality;
 pub(crate) use assignment::{Assignment, assignment};
 pub(crate) use cluster::{Budget, ClusterSpec, Ejection, cluster};
-pub(crate) use listener::{ListenerSpec, listener};
+pub(crate) use listener::{ListenerSpec, Serves, listener};
 pub(crate) use routes::{Action, DirectResponse, Forward, Host, RetryOn, RouteTable, route_table};
+pub(crate) use tcp::{HostPort, TcpCluster, tcp_cluster};
 
 use envoy_types::pb::envoy::config::core::v3::Metadata;
 use envoy_types::pb::google::protobuf::{Value, value::Kind};

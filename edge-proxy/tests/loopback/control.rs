@@ -10,7 +10,7 @@ const OPEN: &str = "payroll/open";
 const CLAIM_OPEN: (&str, &str) = ("x-residency-class", "open");
 
 /// The text of the refusal that stands.
-fn refusal(server: &Server) -> Option<String> {
+pub(crate) fn refusal(server: &Server) -> Option<String> {
     let nodes = server.engine.nodes();
     nodes.iter().flat_map(|n| &n.types).find_map(|t| t.nacked.as_ref().map(|n| n.message.clone()))
 }

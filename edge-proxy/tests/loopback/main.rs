@@ -4,6 +4,7 @@ mod resources;
 mod support;
 
 mod control;
+mod databases;
 mod lifecycle;
 mod requests;
 mod trouble;

@@ -26,6 +26,7 @@ use envoy_types::pb::envoy::extensions::filters::http::router::v3::Router;
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
     HttpConnectionManager, HttpFilter, Rds, http_connection_manager::RouteSpecifier, http_filter,
 };
+use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy};
 use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, StringMatcher, string_matcher::MatchPattern};
 use envoy_types::pb::envoy::r#type::v3::{FractionalPercent, Percent, fractional_percent::DenominatorType};
 use envoy_types::pb::google::protobuf::{Any, Duration, ListValue, Struct, UInt32Value, Value, value::Kind};
@@ -313,5 +314,38 @@ pub(crate) fn routes(name: &str, served: &[&str], elsewhere: &[&str], times: Tim
         virtual_hosts: vec![shared, own_host],
         ignore_port_in_host_matching: true,
         ..RouteConfiguration::default()
+    }
+}
+
+/// Members of a database whose data may be in Germany alone, each with its country.
+pub(crate) fn tcp_cluster(name: &str, members: &[(SocketAddr, &str)]) -> Cluster {
+    let endpoint = |(address, country): &(SocketAddr, &str)| LbEndpoint {
+        host_identifier: Some(HostIdentifier::Endpoint(Endpoint { address: socket(*address), ..Endpoint::default() })),
+        metadata: tidegate(vec![(metadata::JURISDICTION, text(country))]),
+        ..LbEndpoint::default()
+    };
+    let place = LocalityLbEndpoints { lb_endpoints: members.iter().map(endpoint).collect(), ..Default::default() };
+    let permitted = Value { kind: Some(Kind::ListValue(ListValue { values: vec![text("DE")] })) };
+    Cluster {
+        name: name.to_owned(),
+        metadata: tidegate(vec![(metadata::PROTOCOL, text(metadata::TCP)), (metadata::PERMITTED, permitted)]),
+        load_assignment: Some(ClusterLoadAssignment { endpoints: vec![place], ..Default::default() }),
+        ..Cluster::default()
+    }
+}
+
+/// At a free port; with an epoch it is a writer route.
+pub(crate) fn tcp_listener(name: &str, cluster: &str, epoch: Option<u64>) -> Listener {
+    let proxy = TcpProxy {
+        cluster_specifier: Some(tcp_proxy::ClusterSpecifier::Cluster(cluster.to_owned())),
+        ..Default::default()
+    };
+    let filter = Filter { name: "tcp".to_owned(), config_type: Some(filter::ConfigType::TypedConfig(any(&proxy))) };
+    let metadata = epoch.and_then(|epoch| tidegate(vec![(metadata::EPOCH, text(&epoch.to_string()))]));
+    Listener {
+        name: name.to_owned(),
+        address: socket(([127, 0, 0, 1], 0).into()),
+        filter_chains: vec![FilterChain { filters: vec![filter], metadata, ..FilterChain::default() }],
+        ..Listener::default()
     }
 }

@@ -1,0 +1,55 @@
+//! A cluster for TCP sessions: the members of a database that a route leads to, with their addresses inline.
+//!
+//! Refuses a member outside the permitted countries, or one that does not say where it stands.
+
+use super::cluster::permitted;
+use super::{Refused, duration, refused, text};
+use envoy_types::pb::envoy::config::cluster::v3::Cluster;
+use envoy_types::pb::envoy::config::core::v3::{address::Address, socket_address::PortSpecifier};
+use envoy_types::pb::envoy::config::endpoint::v3::{LbEndpoint, lb_endpoint::HostIdentifier};
+use prost::Message;
+use std::time::Duration;
+use tidegate_proto::metadata;
+
+/// An IP address or a host name, and a port.
+pub(crate) type HostPort = (String, u16);
+
+/// A TCP cluster as it was accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct TcpCluster {
+    pub(crate) members: Vec<HostPort>,
+    pub(crate) connect_timeout: Duration,
+}
+
+/// None: it is not marked as a cluster for TCP.
+pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>, Refused> {
+    let is_tcp = |of: &Cluster| text(of.metadata.as_ref(), metadata::PROTOCOL).as_deref() == Some(metadata::TCP);
+    let Some(of) = Cluster::decode(value).ok().filter(is_tcp) else { return Ok(None) };
+    if of.name != name {
+        return refused(format!("cluster `{name}` calls itself `{}`", of.name));
+    }
+    if of.transport_socket.is_some() || !of.transport_socket_matches.is_empty() {
+        return refused(format!("cluster `{name}`: TLS towards endpoints is not understood"));
+    }
+    let (permitted, mut members) = (permitted(name, &of)?, Vec::new());
+    for endpoint in of.load_assignment.iter().flat_map(|a| &a.endpoints).flat_map(|l| &l.lb_endpoints) {
+        let Some((host, port)) = host_port(endpoint) else {
+            return refused(format!("cluster `{name}`: an endpoint's address is not a host and a port"));
+        };
+        let country = text(endpoint.metadata.as_ref(), metadata::JURISDICTION);
+        let country = country.as_deref().unwrap_or("an unknown place");
+        if permitted.as_ref().is_some_and(|set| !set.contains(country)) {
+            return refused(format!("cluster `{name}`: {host}:{port} stands in {country}, where this data may not be"));
+        }
+        members.push((host, port));
+    }
+    let connect_timeout = duration(of.connect_timeout.as_ref()).filter(|d| !d.is_zero());
+    Ok(Some(TcpCluster { members, connect_timeout: connect_timeout.unwrap_or(Duration::from_secs(5)) }))
+}
+
+fn host_port(of: &LbEndpoint) -> Option<HostPort> {
+    let Some(HostIdentifier::Endpoint(endpoint)) = &of.host_identifier else { return None };
+    let Some(Address::SocketAddress(socket)) = &endpoint.address.as_ref()?.address else { return None };
+    let Some(PortSpecifier::PortValue(port)) = socket.port_specifier else { return None };
+    Some((socket.address.clone(), u16::try_from(port).ok()?))
+}

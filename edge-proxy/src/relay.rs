@@ -1,0 +1,171 @@
+//! TCP sessions to databases: bytes are copied both ways and never read.
+//!
+//! INVARIANT: once [`Relays::cuts_done`] returns, no session is open to a member, or under an epoch, that the routes no longer name.
+//! The subscriber awaits it before it answers a response: rule 17 of `docs/promotion.md`.
+
+use crate::model::{HostPort, TcpCluster};
+use nix::sys::socket::{setsockopt, sockopt};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tidegate_proto::keepalive::{INTERVAL_SECONDS, PROBES};
+use tokio::io::copy_bidirectional;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// The sessions of one route to one member.
+#[derive(Debug, Clone, Default)]
+struct Link {
+    to: HostPort,
+    cut: CancellationToken,
+    sessions: TaskTracker,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Route {
+    epoch: Option<u64>,
+    connect_timeout: Duration,
+    /// The first one is tried first; they rotate.
+    links: Vec<Link>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// By listener.
+    routes: BTreeMap<String, Route>,
+    /// Sessions that were told to end.
+    ending: Vec<TaskTracker>,
+}
+
+/// All TCP routes of this edge.
+#[derive(Debug, Default)]
+pub(crate) struct Relays(Mutex<Table>);
+
+impl Relays {
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the routes (listener, epoch, cluster), and tells every session to end that they do not cover.
+    pub(crate) fn follow<'a>(&self, wanted: impl Iterator<Item = (&'a str, Option<u64>, &'a TcpCluster)>) {
+        let mut table = self.table();
+        let mut before = std::mem::take(&mut table.routes);
+        for (listener, epoch, cluster) in wanted {
+            let mut same = before.get_mut(listener).filter(|route| route.epoch == epoch);
+            let link = |to: &HostPort| {
+                let kept = same.as_mut().and_then(|route| route.links.extract_if(.., |link| link.to == *to).next());
+                kept.unwrap_or_else(|| Link { to: to.clone(), ..Link::default() })
+            };
+            let links = cluster.members.iter().map(link).collect();
+            table.routes.insert(listener.to_owned(), Route { epoch, connect_timeout: cluster.connect_timeout, links });
+        }
+        for (listener, route) in before {
+            for Link { to: (host, port), cut, sessions } in route.links {
+                tracing::info!(
+                    listener,
+                    host,
+                    port,
+                    sessions = sessions.len(),
+                    "the route has moved: sessions are cut"
+                );
+                cut.cancel();
+                sessions.close();
+                table.ending.push(sessions);
+            }
+        }
+    }
+
+    /// Waits until every session that was told to end has closed its sockets. That depends on no peer.
+    pub(crate) async fn cuts_done(&self) {
+        let ending = std::mem::take(&mut self.table().ending);
+        for sessions in ending {
+            sessions.wait().await;
+        }
+    }
+
+    /// Relays `client` to the first member that takes the connection. Without one it is closed.
+    pub(crate) async fn serve(&self, listener: &str, client: TcpStream) {
+        let Some(route) = self.next(listener) else { return };
+        for Link { to: (host, port), cut, sessions } in &route.links {
+            // Counted before the cut is looked at: either the cut waits for this session, or the session sees the cut.
+            let _counted = sessions.token();
+            let connect = timeout(route.connect_timeout, TcpStream::connect((host.as_str(), *port)));
+            match cut.run_until_cancelled(connect).await {
+                Some(Ok(Ok(member))) => return relay(client, member, cut).await,
+                failed => tracing::debug!(listener, host, port, ?failed, "no connection to a member"),
+            }
+        }
+    }
+
+    fn next(&self, listener: &str) -> Option<Route> {
+        let mut table = self.table();
+        let route = table.routes.get_mut(listener).filter(|route| !route.links.is_empty())?;
+        route.links.rotate_left(1);
+        Some(route.clone())
+    }
+
+    /// For `/config_dump`: of each route its epoch, and the open sessions by member.
+    pub(crate) fn dump(&self) -> Value {
+        let sessions = |link: &Link| (format!("{}:{}", link.to.0, link.to.1), link.sessions.len());
+        let one = |route: &Route| json!({ "epoch": route.epoch, "sessions": route.links.iter().map(sessions).collect::<Value>() });
+        self.table().routes.iter().map(|(name, route)| (name.clone(), one(route))).collect()
+    }
+}
+
+async fn relay(mut client: TcpStream, mut member: TcpStream, cut: &CancellationToken) {
+    if let Err(error) = tune(&client).and_then(|()| tune(&member)) {
+        tracing::debug!(%error, "a session runs without keepalive");
+    }
+    tokio::select! {
+        biased;
+        () = cut.cancelled() => {}
+        _ = copy_bidirectional(&mut client, &mut member) => return,
+    }
+    // By a reset: after an orderly close the kernel would still deliver what it has queued, a COMMIT perhaps.
+    for socket in [&member, &client] {
+        let _ = setsockopt(socket, sockopt::Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 });
+    }
+}
+
+/// A peer that vanished must not hold a session, and its locks, for ever.
+fn tune(socket: &TcpStream) -> nix::Result<()> {
+    setsockopt(socket, sockopt::TcpNoDelay, &true)?;
+    setsockopt(socket, sockopt::KeepAlive, &true)?;
+    setsockopt(socket, sockopt::TcpKeepIdle, &INTERVAL_SECONDS)?;
+    setsockopt(socket, sockopt::TcpKeepInterval, &INTERVAL_SECONDS)?;
+    setsockopt(socket, sockopt::TcpKeepCount, &PROBES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{ErrorKind, Read};
+    use std::sync::Arc;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    /// On one thread, so that the session can end only while the cut is awaited.
+    #[tokio::test]
+    async fn a_cut_is_done_when_the_sockets_are_closed_and_no_sooner() -> std::io::Result<()> {
+        let (door, relays) = (TcpListener::bind("127.0.0.1:0").await?, Arc::new(Relays::default()));
+        let members = vec![("localhost".to_owned(), door.local_addr()?.port())];
+        let cluster = TcpCluster { members, connect_timeout: Duration::from_secs(30) };
+        relays.follow([("writer", Some(1), &cluster)].into_iter());
+        let mut client = TcpStream::connect(door.local_addr()?).await?;
+        let (accepted, serving) = (door.accept().await?.0, Arc::clone(&relays));
+        let session = tokio::spawn(async move { serving.serve("writer", accepted).await });
+        let mut member = timeout(cluster.connect_timeout, door.accept()).await??.0;
+        client.write_u8(7).await?;
+        assert_eq!(member.read_u8().await?, 7);
+        relays.follow([("writer", Some(2), &cluster)].into_iter());
+        relays.cuts_done().await;
+        assert!(session.is_finished());
+        let mut member = member.into_std()?;
+        member.set_nonblocking(false)?;
+        assert_eq!(member.read(&mut [0]).map_err(|e| e.kind()), Err(ErrorKind::ConnectionReset));
+        Ok(())
+    }
+}

@@ -1,0 +1,116 @@
+//! TCP routes of databases: sessions are cut before the ACK, and no writer route comes from disk or from an older epoch.
+
+use crate::control::refusal;
+use crate::resources::{self as of, at};
+use crate::support::*;
+use edge_proxy::Edge;
+use std::io::{ErrorKind, Read};
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::time::timeout;
+
+const WRITER: &str = "database/payroll/writer";
+const READER: &str = "database/payroll/reader";
+
+async fn member() -> (TcpListener, SocketAddr) {
+    let door = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = door.local_addr().unwrap();
+    (door, address)
+}
+
+fn route(server: &Server, name: &str, epoch: Option<u64>, members: &[(SocketAddr, &str)]) {
+    let cluster = epoch.map_or_else(|| name.to_owned(), |epoch| format!("{name}/{epoch}"));
+    server.set(&cluster, &of::tcp_cluster(&cluster, members));
+    server.set(name, &of::tcp_listener(name, &cluster, epoch));
+}
+
+/// An edge that leads both writers, under epoch 2, and readers to `to`.
+async fn start(to: SocketAddr) -> (Server, Edge, tempfile::TempDir) {
+    let (server, state) = (Server::start().await, tempfile::tempdir().unwrap());
+    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[to])]);
+    route(&server, WRITER, Some(2), &[(to, "DE")]);
+    route(&server, READER, None, &[(to, "DE")]);
+    server.publish();
+    let edge = edge(&server, state.path()).await;
+    server.publish_and_wait().await;
+    (server, edge, state)
+}
+
+/// Both ends of a session that has carried a byte each way: the client's, the member's.
+async fn session(edge: &Edge, route: &str, door: &TcpListener) -> (TcpStream, TcpStream) {
+    let mut client = TcpStream::connect(edge.listeners()[route]).await.unwrap();
+    let mut member = timeout(SOON, door.accept()).await.expect("the route leads to this member").unwrap().0;
+    carries(&mut client, &mut member).await;
+    carries(&mut member, &mut client).await;
+    (client, member)
+}
+
+async fn carries(from: &mut TcpStream, to: &mut TcpStream) {
+    from.write_u8(7).await.unwrap();
+    assert_eq!(timeout(SOON, to.read_u8()).await.unwrap().unwrap(), 7);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writers_are_reset_by_the_time_of_the_ack_and_readers_stay() {
+    let (door, a) = member().await;
+    let (server, edge, _state) = start(a).await;
+    let mut reader = session(&edge, READER, &door).await;
+    // Also where the same member is primary again: a session belongs to one epoch.
+    for (epoch, primary) in [(3, vec![(a, "DE")]), (4, Vec::new())] {
+        let (client, member) = session(&edge, WRITER, &door).await;
+        route(&server, WRITER, Some(epoch), &primary);
+        server.publish_and_wait().await;
+        for end in [client, member] {
+            let without_waiting = end.into_std().unwrap().read(&mut [0]);
+            assert_eq!(without_waiting.map_err(|e| e.kind()), Err(ErrorKind::ConnectionReset));
+        }
+    }
+    carries(&mut reader.0, &mut reader.1).await;
+    let mut late = TcpStream::connect(edge.listeners()[WRITER]).await.unwrap();
+    assert!(timeout(SOON, late.read_u8()).await.expect("a closed route closes what comes").is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_disk_gives_readers_their_route_and_writers_none() {
+    let (door, a) = member().await;
+    let (server, first, state) = start(a).await;
+    assert!(first.shutdown(SOON).await);
+    let silent = Server::start().await;
+    let alone = Edge::start(&args(silent.address, state.path())).await.unwrap();
+    assert_eq!(alone.listeners().into_keys().collect::<Vec<_>>(), [READER, "public"]);
+    session(&alone, READER, &door).await;
+    alone.shutdown(Duration::ZERO).await;
+    let again = edge(&server, state.path()).await;
+    until("a server gives the writer route", || async { again.listeners().contains_key(WRITER) }).await;
+    session(&again, WRITER, &door).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_epoch_and_a_member_abroad_are_refused() {
+    let ((door, a), (_other, b)) = (member().await, member().await);
+    let cases = [(WRITER, Some(1), "DE", "epoch 1 is older than 2"), (READER, None, "US", "stands in US")];
+    for (name, epoch, country, words) in cases {
+        let (server, edge, _state) = start(a).await;
+        route(&server, name, epoch, &[(b, country)]);
+        server.publish();
+        until(words, || async { refusal(&server).is_some_and(|why| why.contains(words)) }).await;
+        session(&edge, name, &door).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_passes_over_a_dead_standby() {
+    let (door, a) = member().await;
+    let (server, edge, _state) = start(a).await;
+    let mut before = session(&edge, READER, &door).await;
+    let dead = TcpSocket::new_v4().unwrap();
+    dead.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    route(&server, READER, None, &[(dead.local_addr().unwrap(), "DE"), (a, "DE")]);
+    server.publish_and_wait().await;
+    for _ in 0..2 {
+        session(&edge, READER, &door).await;
+    }
+    carries(&mut before.0, &mut before.1).await;
+}
