@@ -7,6 +7,7 @@ use crate::raw::{At, Doc};
 use crate::{API_VERSION, FILE_MAX_BYTES, units};
 use serde::Deserialize;
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use tidegate_domain::{MemberId, MilliRps, Name, RegionName};
@@ -27,6 +28,24 @@ pub struct Database {
     pub load: Option<MilliRps>,
     /// At least one, as they stand in the file: of equals the first is preferred.
     pub members: Vec<DatabaseMember>,
+    /// Where proxies listen for its clients.
+    pub routes: DatabaseRoutes,
+}
+
+/// The TCP listeners that proxies open for a database; none: its clients come to the members' doors themselves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct DatabaseRoutes {
+    /// Leads to the primary.
+    pub writer: Option<SocketAddr>,
+    /// Leads to standbys.
+    pub reader: Option<SocketAddr>,
+}
+
+impl DatabaseRoutes {
+    /// The ports that they take at a proxy.
+    pub fn ports(self) -> impl Iterator<Item = u16> {
+        self.writer.into_iter().chain(self.reader).map(|address| address.port())
+    }
 }
 
 /// One PostgreSQL of it, and how it is reached.
@@ -42,6 +61,8 @@ pub struct DatabaseMember {
     pub writer: String,
     /// `HOST:PORT` of its standbys' door.
     pub replication: String,
+    /// `HOST:PORT` of its readers' door; none: the reader route leaves it out.
+    pub reader: Option<String>,
     /// The region of the fleet where it stands: a server needs it.
     pub region: Option<RegionName>,
     /// What it can carry.
@@ -69,6 +90,14 @@ struct Spec {
     class: Option<At<String>>,
     load: Option<At<String>>,
     members: Vec<Member>,
+    routes: Option<Routes>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Routes {
+    writer: Option<At<String>>,
+    reader: Option<At<String>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -79,6 +108,7 @@ struct Member {
     agent: At<String>,
     writer: At<String>,
     replication: At<String>,
+    reader: Option<At<String>>,
     region: Option<At<String>>,
     capacity: Option<At<String>>,
 }
@@ -123,6 +153,12 @@ pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Faults> {
         }
         if all.iter().any(|other| other.name == database.name) {
             sink.file(&shown, format!("the database `{}` stands in two files", database.name), "keep one of the two");
+        }
+        for port in database.routes.ports() {
+            if let Some(other) = all.iter().find(|other| other.routes.ports().any(|taken| taken == port)) {
+                let what = format!("spec.routes: port {port} is taken by the database `{}`", other.name);
+                sink.file(&shown, what, "choose another port");
+            }
         }
         all.push(database);
     }
@@ -189,6 +225,31 @@ fn place(member: &Member, load_known: bool, src: &Src, sink: &mut Sink) -> (Opti
     (region, load(member.capacity.as_ref(), "spec.members.capacity", src, sink))
 }
 
+fn routes(spec: &Spec, src: &Src, sink: &mut Sink) -> DatabaseRoutes {
+    let Some(Routes { writer, reader }) = &spec.routes else { return DatabaseRoutes::default() };
+    let mut listen = |at: Option<&At<String>>, key: &str| {
+        let at = at?;
+        let address = at.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
+        if address.is_none() {
+            let what = format!("`{}` is no address to listen at", at.value);
+            sink.error(src, at.line, key, what, "write IP:PORT, as in `127.0.0.1:6432`");
+        }
+        address
+    };
+    let key = "spec.routes.reader";
+    let routes =
+        DatabaseRoutes { writer: listen(writer.as_ref(), "spec.routes.writer"), reader: listen(reader.as_ref(), key) };
+    if let Some((at, address)) = reader.as_ref().zip(routes.reader) {
+        if routes.writer.is_some_and(|writer| writer.port() == address.port()) {
+            sink.error(src, at.line, key, "the writer route has this port", "choose another port");
+        }
+        if spec.members.iter().all(|member| member.reader.is_none()) {
+            sink.error(src, at.line, key, "it leads to no member", "give members their `reader: HOST:PORT`");
+        }
+    }
+    routes
+}
+
 fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database> {
     let mut named = |at: &At<String>, key: &str| {
         Name::new(&at.value).map_err(|e| sink.error(&src, at.line, key, e.to_string(), "choose another name")).ok()
@@ -196,10 +257,11 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
     let database = named(&name, "name");
     let names: Vec<Option<Name>> = spec.members.iter().map(|m| named(&m.name, "spec.members.name")).collect();
     let needs = load(spec.load.as_ref(), "spec.load", &src, sink);
+    let routes = routes(&spec, &src, sink);
     let (mut numbers, mut known, mut members) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (member, name) in spec.members.into_iter().zip(names) {
         let (region, capacity) = place(&member, spec.load.is_some(), &src, sink);
-        let Member { name: called, number, agent, writer, replication, region: _, capacity: _ } = member;
+        let Member { name: called, number, agent, writer, replication, reader, region: _, capacity: _ } = member;
         if number.value > NUMBER_MAX || !numbers.insert(number.value) {
             let mend = format!("give it a number from 0 to {NUMBER_MAX} that no other member has, nor had before");
             let what = format!("the number {} cannot be its own", number.value);
@@ -213,15 +275,16 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
             let what = format!("`{}` does not say how to speak", agent.value);
             sink.error(&src, agent.line, "spec.members.agent", what, "write https://HOST:PORT");
         }
-        for (at, key) in [(&writer, "spec.members.writer"), (&replication, "spec.members.replication")] {
+        let doors = [(&writer, "spec.members.writer"), (&replication, "spec.members.replication")];
+        for (at, key) in doors.into_iter().chain(reader.iter().map(|at| (at, "spec.members.reader"))) {
             let port = at.value.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
             if port.is_none_or(|(host, port)| host.is_empty() || port == 0 || host.contains(['/', '\'', ' '])) {
                 sink.error(&src, at.line, key, format!("`{}` is no address", at.value), "write HOST:PORT");
             }
         }
         let (id, agent) = (MemberId(number.value), agent.value);
-        let (writer, replication) = (writer.value, replication.value);
-        let of = |name| DatabaseMember { id, name, agent, writer, replication, region, capacity };
+        let (writer, replication, reader) = (writer.value, replication.value, reader.map(|at| at.value));
+        let of = |name| DatabaseMember { id, name, agent, writer, replication, reader, region, capacity };
         members.extend(name.map(of));
     }
     let (quorum, standbys) = (spec.writes_wait_for, members.len().saturating_sub(1));
@@ -230,7 +293,7 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
         sink.error(&src, quorum.line, "spec.writesWaitFor", what, "lower it, or add members");
     }
     let class = spec.class.map(|class| class.value);
-    Some(Database { name: database?, quorum: quorum.value, class, load: needs, members })
+    Some(Database { name: database?, quorum: quorum.value, class, load: needs, members, routes })
 }
 
 #[cfg(test)]
@@ -268,6 +331,10 @@ mod tests {
             ("\"b:5432\"", "\"b\"", "db.yaml:8: spec.members.writer: `b` is no address; write HOST:PORT"),
             ("writesWaitFor: 1", "writesWaitFor: 2", "db.yaml:5: spec.writesWaitFor: writes would wait for 2 standbys"),
             ("writesWaitFor", "writeWaitsFor", "`writeWaitsFor` is no key here"),
+            ("  members:", "  routes: { writer: \"db:1\" }\n  members:", "db.yaml:6: spec.routes.writer: `db:1` is no"),
+            ("  members:", "  routes: { reader: \"[::]:1\" }\n  members:", "spec.routes.reader: it leads to no member"),
+            ("  members:", "  routes: { writer: \"[::]:1\", reader: \"[::1]:1\" }\n  members:", "route has this port"),
+            ("number: 1", "number: 1, reader: b", "db.yaml:8: spec.members.reader: `b` is no address"),
             ("kind: Database", "kind: Service", "db.yaml:2: kind: `Service` stands here; write `Database`"),
         ] {
             let found = faults(&GOOD.replace(from, to));
@@ -282,6 +349,7 @@ mod tests {
         let put = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         let whole = GOOD
             .replace("writesWaitFor: 1", "writesWaitFor: 1\n  class: payroll/eu\n  load: 10 rps")
+            .replace("  load:", "  routes: { writer: \"127.0.0.1:6432\" }\n  load:")
             .replace("{ name:", "{ region: aws/eu-central-1, capacity: 20 rps, name:");
         put("a.yaml", &whole);
         put("notes.txt", "nothing of this");
@@ -296,8 +364,9 @@ mod tests {
             "b.yaml: spec.class is missing; name the class",
             "b.yaml: pg-b has no region; name the region",
             "b.yaml: the database `payroll` stands in two files",
-            "c.yaml:9: spec.members.capacity: missing, though the load is known; say what",
-            "c.yaml:9: spec.members.region: ",
+            "c.yaml: spec.routes: port 6432 is taken by the database `payroll`",
+            "c.yaml:10: spec.members.capacity: missing, though the load is known; say what",
+            "c.yaml:10: spec.members.region: ",
         ] {
             assert!(found.contains(words), "{words}: {found}");
         }

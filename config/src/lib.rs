@@ -19,7 +19,7 @@ mod tests;
 mod units;
 
 pub use compare::{Change, compare, guard};
-pub use database::{Database, DatabaseMember, load_database, load_databases};
+pub use database::{Database, DatabaseMember, DatabaseRoutes, load_database, load_databases};
 pub use fault::{Fault, Faults, Severity};
 pub use read::load_dir;
 pub use schema::json_schema;

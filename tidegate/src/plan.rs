@@ -88,6 +88,9 @@ fn print(planned: &WhatIf, steady: &str) {
     let header =
         if planned.lost.is_empty() { "THEN".to_owned() } else { format!("WITHOUT {}", planned.lost.join(", ")) };
     out!("{}", table(&["CLASS", "CLIENTS", steady, &header], rows.collect()));
+    for database in &planned.databases {
+        out!("{database}");
+    }
     for gap in &planned.gaps {
         out!("{} {gap}", state("warning"));
     }

@@ -60,6 +60,13 @@ fn print_why(database: &DatabaseLine) {
         }
         database.outlook.iter().for_each(print_obstacle);
     }
+    if let Some(first) = database.timeline.first() {
+        out!("its newest failover, from {}:", when(first.at_ms));
+        for event in &database.timeline {
+            let about = if event.kind == "decision" { format!("traffic, {}: ", event.about) } else { String::new() };
+            out!("  {:>+6} ms  {about}{}", event.at_ms.saturating_sub(first.at_ms), event.text);
+        }
+    }
 }
 
 fn print_obstacle(obstacle: &ObstacleLine) {
@@ -93,6 +100,9 @@ pub(crate) fn print(database: &DatabaseLine) {
     });
     let heads = ["MEMBER", "REGION", "VERDICT", "RUNS", "LEASE", "POSITION", "LAG", "COUNTED", "HEARD"];
     out!("{}", table(&heads, rows.collect()));
+    for route in &database.routes {
+        out!("route {route}");
+    }
     if !database.obstacles.is_empty() {
         let what =
             if database.phase == "blocked" { "nobody is promoted" } else { "its primary is down and left alone" };

@@ -117,7 +117,8 @@ fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<()> {
     tasks.spawn(Arc::clone(&app.paging).run(move || Some((paged.model.load_full()?, paged.databases.outages()))));
     let App { store, identity, inputs, flags, databases, .. } = &**app;
     let (store, identity, inputs) = (Arc::clone(store), identity.clone(), inputs.clone());
-    let ground = Ground { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs };
+    let (engine, peers) = (app.engine.clone(), Arc::clone(&app.peers));
+    let ground = Ground { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs, engine, peers };
     let (dir, model) = (flags.databases.as_deref(), move || driven.model.load_full());
     tasks.spawn(tidegate_driven::drive(dir, ground, Arc::clone(databases), model)?.map(Ok));
     Ok(())
@@ -274,13 +275,19 @@ impl Loop {
         // Who asked may read at once what came of it: answers go out when the picture shows it.
         let (answers, effects): (Vec<_>, Vec<_>) =
             effects.into_iter().partition(|e| matches!(e, Effect::Answer { .. }));
+        // Before the effects: the first publication holds the routes of databases too.
+        let model = self.controller.model();
+        let rerouted = model.as_ref().is_some_and(|m| self.publisher.route(self.app.databases.routes.offer(m)));
         for effect in effects {
             self.run_effect(effect).await;
+        }
+        if rerouted {
+            self.put_out();
         }
         if Instant::now() >= self.resolve_at {
             self.look_up_again();
         }
-        if let Some(model) = self.controller.model() {
+        if let Some(model) = model {
             self.unacked = model.decision.as_ref().is_some_and(|d| d.acked.is_none());
             self.app.model.store(Some(Arc::new(model)));
         }
@@ -383,6 +390,7 @@ impl Loop {
             Ok(untold) => {
                 tracing::info!(decision, generation, alone = variant, "published");
                 self.untold = untold;
+                self.app.databases.routes.published(&self.app.engine);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Replicated databases: who writes, how far the others are, and why nobody is promoted.
 
+use crate::EventLine;
 use crate::tokens::Role;
 use serde::{Deserialize, Serialize};
 use tidegate_domain::Millis;
@@ -50,6 +51,12 @@ pub struct DatabaseLine {
     /// The newest promotion; absent if there never was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_promotion: Option<PromotionLine>,
+    /// Where its TCP routes lead and how many proxies have followed, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<String>,
+    /// The newest failover in the journal's order: verdicts on its places, moves of traffic, fence, promotion and routes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timeline: Vec<EventLine>,
 }
 
 /// One promotion, as it was decided.

@@ -366,6 +366,9 @@ pub struct WhatIf {
     pub after: Vec<SplitLine>,
     /// What would not be served or run over a limit, in sentences; empty: the loss is covered.
     pub gaps: Vec<String>,
+    /// What would happen to each database that is no gap, in sentences.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub databases: Vec<String>,
 }
 
 /// `GET /v1/explain/service/{name}`, `/v1/explain/provider/{name}`, `/v1/explain/region/{provider}/{region}`,

@@ -262,7 +262,14 @@ pub fn what_if(
 ) -> crate::WhatIf {
     let lines = |plan: Option<&Plan>| plan.map_or_else(Vec::new, |p| splits(fleet, p));
     let (before, after) = (lines(before), lines(after));
-    crate::WhatIf { api_version: crate::VERSION.to_owned(), lost: lost.to_vec(), before, after, gaps }
+    crate::WhatIf {
+        api_version: crate::VERSION.to_owned(),
+        lost: lost.to_vec(),
+        before,
+        after,
+        gaps,
+        databases: Vec::new(),
+    }
 }
 
 /// Reasons per class, group and region; `keep` chooses, `sentence` says them.

@@ -9,16 +9,21 @@ mod known;
 mod metrics;
 mod orders;
 mod risks;
+mod routes;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod told;
+mod what_if;
 
 pub use orders::Handle;
+pub use routes::Routes;
 
 use anyhow::{Result, ensure};
 use known::{known_now, warn_of_strangers};
 use nix::time::{ClockId, clock_gettime};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code};
@@ -28,8 +33,10 @@ use tidegate_domain::{Mono, Phase};
 use tidegate_failover::{Agents, Drive, Ledger, Member, Moved, Picture};
 use tidegate_identity::Identity;
 use tidegate_kernel::promote::{Limits, Times};
+use tidegate_peers::Peers;
 use tidegate_promotion::driver::Known;
 use tidegate_store::Store;
+use tidegate_xds::server::Engine;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -44,17 +51,48 @@ const ORDERS: usize = 8;
 
 /// The databases that this server drives now, for readers; none while it follows another.
 #[derive(Debug, Default)]
-pub struct Databases(Mutex<Vec<Handle>>);
+pub struct Databases {
+    driven: Mutex<Vec<Handle>>,
+    /// It was given any.
+    configured: AtomicBool,
+    /// Their TCP routes, which a server that follows serves too.
+    pub routes: Arc<Routes>,
+}
 
 impl Databases {
-    /// How each is.
+    /// How each is, with its newest failover as far as `events` tell it.
     ///
     /// # Errors
     /// At a server that follows another: says which.
-    pub fn told(&self, model: &Model) -> Result<api::Databases, Box<ApiError>> {
+    pub fn told(&self, model: &Model, events: &[api::EventLine]) -> Result<api::Databases, Box<ApiError>> {
         drives(model)?;
-        let databases = self.pictures().iter().map(|(database, picture)| told::line(database, picture)).collect();
+        let line = |(database, picture): &(Arc<Database>, Picture)| api::DatabaseLine {
+            routes: self.routes.sentences(database, model),
+            timeline: timeline::timeline(database, events),
+            ..told::line(database, picture)
+        };
+        let databases = self.pictures().iter().map(line).collect();
         Ok(api::Databases { api_version: api::VERSION.to_owned(), databases })
+    }
+
+    /// Adds to a plan for the loss of places what that means for each database; as a gap where writes would end.
+    ///
+    /// # Errors
+    /// At a server with databases that follows another: says which.
+    pub fn what_if(&self, model: &Model, mut plan: api::WhatIf) -> Result<api::WhatIf, Box<ApiError>> {
+        if !model.drives && self.configured.load(Ordering::Relaxed) {
+            if model.driver.is_some() {
+                drives(model)?;
+            }
+            plan.gaps.push("no server is known to drive: no database would get a new primary".to_owned());
+        }
+        for (database, picture) in self.pictures() {
+            match what_if::what_if(&database, &picture, &plan.lost) {
+                Ok(covered) => plan.databases.push(format!("database {} {covered}", database.name)),
+                Err(gap) => plan.gaps.push(format!("database {} {gap}", database.name)),
+            }
+        }
+        Ok(plan)
     }
 
     /// The one of this name, to give it an order.
@@ -63,7 +101,7 @@ impl Databases {
     /// At a server that follows another, and where there is no such database.
     pub fn named(&self, model: &Model, name: &str) -> Result<Handle, Box<ApiError>> {
         drives(model)?;
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.driven.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter().find(|one| one.database.name.as_str() == name).cloned().ok_or_else(|| {
             let why = format!("no database `{name}` is driven");
             Box::new(ApiError::new(Code::NotFound, why, "`tidegate replicas` lists them"))
@@ -78,8 +116,9 @@ impl Databases {
 
     /// The outages, and what puts the others at risk.
     #[must_use]
-    pub fn alarms(&self) -> Vec<String> {
+    pub fn alarms(&self, model: &Model) -> Vec<String> {
         let mut all = self.outages();
+        all.extend(self.routes.alarms(&model.fleet));
         for (database, picture) in self.pictures() {
             all.extend(
                 risks::risks(&database, &picture).iter().map(|risk| format!("database {}: {risk}", database.name)),
@@ -94,13 +133,17 @@ impl Databases {
         metrics::page(&self.pictures()).unwrap_or_else(|error| format!("# databases: {error}\n"))
     }
 
+    fn known(&self, database: &Database, model: &Model) -> Known {
+        Known { proxies: self.routes.proxies(database), ..known_now(database, model) }
+    }
+
     fn pictures(&self) -> Vec<(Arc<Database>, Picture)> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.driven.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter().map(|one| (Arc::clone(&one.database), one.picture.borrow().clone())).collect()
     }
 
     fn set(&self, all: Vec<Handle>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = all;
+        *self.driven.lock().unwrap_or_else(PoisonError::into_inner) = all;
     }
 }
 
@@ -127,6 +170,10 @@ pub struct Ground {
     pub insecure_plaintext: bool,
     /// For the journal.
     pub inputs: mpsc::Sender<Input>,
+    /// This server's proxies.
+    pub engine: Engine,
+    /// The other servers, and theirs.
+    pub peers: Arc<Peers>,
 }
 
 /// One database, and how its agents are reached.
@@ -142,11 +189,12 @@ struct Driving {
     _drivers: JoinSet<()>,
 }
 
-/// Drives the databases whose files are in `dir`, for as long as the newest `model` says that this server drives.
+/// Drives the databases whose files are in `dir`, for as long as the newest `model` says that this server drives. Their routes are
+/// served all the time.
 ///
 /// # Errors
-/// Everything that is wrong with the files; and a store that no agent reaches.
-pub fn drive<M: Fn() -> Option<Arc<Model>> + Send + 'static>(
+/// Everything that is wrong with the files; and a store that no agent reaches, or that does not answer.
+pub fn drive<M: Fn() -> Option<Arc<Model>> + Clone + Send + 'static>(
     dir: Option<&Path>,
     ground: Ground,
     shown: Arc<Databases>,
@@ -156,7 +204,14 @@ pub fn drive<M: Fn() -> Option<Arc<Model>> + Send + 'static>(
         Some(dir) => load(dir, &ground)?,
         None => Vec::new(),
     };
+    shown.configured.store(!all.is_empty(), Ordering::Relaxed);
+    let (mut routing, newest) = (JoinSet::new(), model.clone());
+    for driven in all.iter().filter(|driven| driven.database.routes.ports().next().is_some()) {
+        routing.spawn(shown.routes.follow(&driven.database, &ground)?);
+    }
+    routing.spawn(Arc::clone(&shown.routes).count(ground.clone(), move || newest().is_some_and(|model| model.drives)));
     Ok(async move {
+        let _ends_with_this = routing;
         let (mut driving, mut every) = (None::<Driving>, interval(LOOK));
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -170,7 +225,7 @@ pub fn drive<M: Fn() -> Option<Arc<Model>> + Send + 'static>(
             };
             let driving = driving.get_or_insert_with(|| begin(&ground, &all, &shown, &model));
             for (driven, tell) in all.iter().zip(&driving.known) {
-                let now = known_now(&driven.database, &model);
+                let now = shown.known(&driven.database, &model);
                 tell.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
             }
         }
@@ -196,18 +251,15 @@ fn begin(ground: &Ground, all: &[Driven], databases: &Databases, model: &Model) 
     let (mut drivers, mut tell, mut shown) = (JoinSet::new(), Vec::new(), Vec::new());
     for Driven { database, agents } in all {
         warn_of_strangers(database, &model.fleet);
-        let (known_out, known) = watch::channel(known_now(database, model));
+        let (known_out, known) = watch::channel(databases.known(database, model));
         let (picture, picture_in) = watch::channel(Picture::default());
         let (requests_out, requests) = mpsc::channel(ORDERS);
         let (moved, moved_in) = mpsc::channel(MOVED);
-        // Clients come by the gates, which close by themselves: there are no proxies to tell.
-        let (routes, _) = mpsc::channel(1);
         let drive = Drive {
             ledger: Ledger::new(Arc::clone(&ground.store), database.name.as_str()),
             agents: Arc::clone(agents),
             known,
             requests,
-            routes,
             moved,
             picture,
             times: Times::DEFAULT,

@@ -49,6 +49,8 @@ pub(crate) fn line(database: &Database, picture: &Picture) -> api::DatabaseLine 
         serves,
         writes_wait_for: database.quorum,
         outlook: if serves { refusals(database, &picture.outlook) } else { Vec::new() },
+        routes: Vec::new(),
+        timeline: Vec::new(),
         risks: risks::risks(database, picture),
         last_promotion: record.and_then(|record| record.choice.as_ref()).map(|choice| promotion(database, choice)),
     }

@@ -9,7 +9,7 @@ use crate::wire::{Order, Told};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{Health, MemberId, Members, Mono, Obstacle, Record, Refusal, Stamp, Wall};
+use tidegate_domain::{Health, MemberId, Members, Mono, Obstacle, Record, Refusal, Wall};
 use tidegate_kernel::promote::{Act, Answer, Declined, Effect, Limits, Row, Step, Times, Wish};
 use tidegate_promotion::driver::{Driver, Known, Seen};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -20,15 +20,6 @@ use tokio::time::{Instant, sleep};
 const LOOK: Duration = Duration::from_millis(200);
 /// How often a wish is judged anew because the primary renewed its lease in between.
 const TRIES: usize = 5;
-
-/// What proxies are to do. Who sends it to them also says in [`Known::proxies`] what they confirmed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Route {
-    /// Close every writer's session of the database.
-    Cut(Stamp),
-    /// Lead writers to this member.
-    Lead(Stamp, MemberId),
-}
 
 /// A step that was kept, for whoever writes a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,8 +80,6 @@ pub struct Drive {
     pub known: watch::Receiver<Known>,
     /// What people ask for.
     pub requests: mpsc::Receiver<Request>,
-    /// For whoever speaks to proxies. What does not fit is said again soon.
-    pub routes: mpsc::Sender<Route>,
     /// For whoever writes a history. What does not fit is in the log alone.
     pub moved: mpsc::Sender<Moved>,
     /// For readers.
@@ -256,9 +245,8 @@ impl Drive {
                 Act::Seal(members) => tell(members, Order::Seal(stamp)),
                 Act::HandOver(members) => tell(members, Order::HandOver(stamp)),
                 Act::Promote(member) => tell(Members::only(member), Order::Promote(stamp)),
-                // what does not fit is said again at the next look
-                Act::CutRoutes => drop(self.routes.try_send(Route::Cut(stamp))),
-                Act::Route(member) => drop(self.routes.try_send(Route::Lead(stamp, member))),
+                // Every server derives the routes from the record.
+                Act::CutRoutes | Act::Route(_) => {}
                 // Agents do that by themselves: each sees that it does not follow.
                 Act::Rebuild(_) => {}
             }

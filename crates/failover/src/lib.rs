@@ -12,5 +12,5 @@ mod kept;
 pub mod wire;
 
 pub use calls::{Agents, Member};
-pub use drive::{Drive, Moved, Picture, Request, Route, Unmet};
+pub use drive::{Drive, Moved, Picture, Request, Unmet};
 pub use kept::{Kept, KeptError, Ledger};

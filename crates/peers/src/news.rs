@@ -8,7 +8,7 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_controller::{LoadIn, Now};
 use tidegate_domain::{Millis, Mono, Revision};
-use tidegate_proto::v1::{NewsAsked, NewsTold, ToldEdge};
+use tidegate_proto::v1::{NewsAsked, NewsTold, ToldEdge, ToldRoute};
 use tidegate_xds::server::NodeStatus;
 
 /// What edges said of their load is told for so long: the longest window in which it is counted.
@@ -39,12 +39,14 @@ pub(crate) struct News {
     words: VecDeque<(u64, Mono, Word)>,
     /// The newest number among what is forgotten.
     forgotten: u64,
+    /// The routes of databases that are served here.
+    pub(crate) routes: Vec<ToldRoute>,
 }
 
 impl News {
     pub(crate) fn new(name: String, process: u64) -> Self {
         let (edges, numbers, words) = (BTreeMap::new(), BTreeMap::new(), VecDeque::new());
-        Self { name, process, last: 0, edges, numbers, words, forgotten: 0 }
+        Self { name, process, last: 0, edges, numbers, words, forgotten: 0, routes: Vec::new() }
     }
 
     fn number(&mut self) -> u64 {
@@ -104,6 +106,7 @@ impl News {
             wall_ms: now.wall.0,
             generation,
             edges: edges.collect(),
+            routes: self.routes.clone(),
             ..NewsTold::default()
         };
         let first = self.words.partition_point(|(number, ..)| *number <= after);

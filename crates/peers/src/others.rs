@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tidegate_api::ServerLine;
 use tidegate_controller::{Input, Now};
 use tidegate_domain::{Millis, Mono};
-use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldEdge};
+use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldEdge, ToldRoute};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{NodeStatus, Progress};
 
@@ -50,6 +50,7 @@ struct Other {
     /// By stream, and when it was said.
     edges: BTreeMap<u64, (Mono, ToldEdge)>,
     generation: u64,
+    routes: Vec<ToldRoute>,
     /// When it last served the same as this server.
     same: Mono,
     /// Its clock less this one's, and half the round trip, by which that may be wrong; milliseconds.
@@ -157,6 +158,7 @@ impl Others {
             other.same = now.mono;
         }
         other.heard = Some(now.mono);
+        other.routes = told.routes;
         let again = !std::mem::take(&mut other.why_not).is_empty();
         Ok(Heard { inputs, more: told.more, again })
     }
@@ -174,6 +176,11 @@ impl Others {
     /// What those serve that are heard.
     pub(crate) fn generations(&self, now: Mono) -> impl Iterator<Item = u64> {
         self.heard(now).map(|(_, o)| o.generation)
+    }
+
+    /// The routes of databases that those serve that are heard, each with its server.
+    pub(crate) fn routes(&self, now: Mono) -> Vec<(String, ToldRoute)> {
+        self.heard(now).flat_map(|(name, o)| o.routes.iter().map(|route| (name.clone(), route.clone()))).collect()
     }
 
     /// How many edges each of them has; none where one that is there is not heard, or serves another generation than `generation`.

@@ -24,7 +24,7 @@ use tidegate_controller::{Connected, Controller, EdgeHere, Identity as Named, In
 use tidegate_identity::{Fault, Identity, Part, expect, explained, is_near, may_call, whole};
 use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
-use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow};
+use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldRoute};
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn};
 use tidegate_xds::server::{Engine, NodeStatus, PeerInfo, Progress};
 use tokio::sync::{mpsc, watch};
@@ -138,6 +138,17 @@ impl Peers {
             let (load, now) = (load.clone(), (self.clock)().mono);
             lock(&self.news).1.load(load, now);
         }
+    }
+
+    /// Sets what the others are told of the routes of databases that this server serves.
+    pub fn tell_routes(&self, routes: Vec<ToldRoute>) {
+        lock(&self.news).1.routes = routes;
+    }
+
+    /// The same of every other server that is heard, with its name.
+    #[must_use]
+    pub fn routes_elsewhere(&self) -> Vec<(String, ToldRoute)> {
+        lock(&self.others).routes((self.clock)().mono)
     }
 
     /// Every stream of an edge at a server that is heard, with that server's name; this one's own first.

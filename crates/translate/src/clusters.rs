@@ -16,7 +16,7 @@ use envoy_types::pb::envoy::config::cluster::v3::{
 };
 use envoy_types::pb::envoy::config::core::v3::{Metadata, RoutingPriority};
 use envoy_types::pb::envoy::r#type::v3::Percent;
-use envoy_types::pb::google::protobuf::BoolValue;
+use envoy_types::pb::google::protobuf::{BoolValue, Value};
 use std::collections::BTreeMap;
 use tidegate_domain::{ClassIx, Fleet, Permitted, RegionIx, ServiceIx};
 use tidegate_proto::metadata;
@@ -57,11 +57,15 @@ fn cluster(fleet: &Fleet, class: ClassIx, hosts: &Hosts) -> Cluster {
 
 fn class_metadata(fleet: &Fleet, class: ClassIx) -> Option<Metadata> {
     let name = text(fleet.class_name(class));
-    let permitted = match &fleet.classes[class.at()].permitted {
+    tidegate([(metadata::CLASS, name), (metadata::PERMITTED, permitted(fleet, class))])
+}
+
+/// The countries where `class` may be, as metadata.
+pub(crate) fn permitted(fleet: &Fleet, class: ClassIx) -> Value {
+    match &fleet.classes[class.at()].permitted {
         Permitted::Anywhere => list([metadata::ANYWHERE.to_owned()]),
         Permitted::Only(set) => list(set.iter().map(ToString::to_string)),
-    };
-    tidegate([(metadata::CLASS, name), (metadata::PERMITTED, permitted)])
+    }
 }
 
 /// The shortest time that a route of the service gives one try, within bounds: a connection has no use for more.

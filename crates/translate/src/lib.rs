@@ -10,6 +10,7 @@
 
 pub mod bootstrap;
 mod clusters;
+pub mod databases;
 mod encoded;
 mod endpoints;
 pub mod hosts;

@@ -2,10 +2,10 @@
 //!
 //! Owns which variant is whose. Refuses to let a trial that cannot be said hold back what all others are told.
 
-use crate::{EncodeError, Encoder, Resolved};
-use std::sync::Arc;
+use crate::databases::{self, DatabaseRoute};
+use crate::{EncodeError, EncodedGroup, Encoder, Resolved};
 use tidegate_domain::{Fleet, Plan};
-use tidegate_xds::server::{Engine, PublishError, Resource, Snapshot, SnapshotBuilder, Variant};
+use tidegate_xds::server::{Engine, PublishError, ResourceError, Snapshot, SnapshotBuilder, Variant};
 
 /// What one edge tries.
 #[derive(Debug, Clone, Copy)]
@@ -28,6 +28,9 @@ pub enum PublishFault {
     /// The plan cannot be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
+    /// A route of a database cannot be encoded.
+    #[error(transparent)]
+    Route(#[from] ResourceError),
     /// The engine does not take it.
     #[error(transparent)]
     Engine(#[from] PublishError),
@@ -40,9 +43,15 @@ pub struct Publisher {
     // An encoder keeps what it made for one fleet, and a trial's is another: with one for both, each publication would encode
     // everything anew.
     one: Encoder,
+    routes: Vec<DatabaseRoute>,
 }
 
 impl Publisher {
+    /// Sets the routes of databases that go out with every plan from now on. True: they have changed, publish again.
+    pub fn route(&mut self, routes: Vec<DatabaseRoute>) -> bool {
+        std::mem::replace(&mut self.routes, routes) != self.routes
+    }
+
     /// Publishes a plan to all groups, and `alone` to its edge. Where that cannot be said to an edge, all others are told theirs
     /// without it, and the answer is why.
     ///
@@ -75,24 +84,34 @@ impl Publisher {
     ) -> Result<(), PublishFault> {
         let mut builder = Snapshot::builder();
         for group in self.all.encode(fleet, plan, resolved)? {
-            put(&mut builder, fleet.groups[group.group.at()].name.as_str(), group.resources);
+            self.put(&mut builder, fleet.groups[group.group.at()].name.as_str(), fleet, group)?;
         }
         if let Some(Alone { edge, group, variant, fleet, plan }) = alone {
             let groups = self.one.encode(fleet, plan, resolved)?;
             for own in groups.into_iter().filter(|g| fleet.groups[g.group.at()].name.as_str() == group) {
-                put(&mut builder, variant, own.resources);
+                self.put(&mut builder, variant, fleet, own)?;
                 builder.alone(edge, &Variant::new(variant));
             }
         }
         engine.publish(builder.build(), generation)?;
         Ok(())
     }
-}
 
-fn put(builder: &mut SnapshotBuilder, variant: &str, resources: Vec<Arc<Resource>>) {
-    let variant = Variant::new(variant);
-    builder.variant(&variant);
-    for resource in resources {
-        builder.insert_shared(&variant, resource);
+    fn put(
+        &self,
+        builder: &mut SnapshotBuilder,
+        variant: &str,
+        fleet: &Fleet,
+        of: EncodedGroup,
+    ) -> Result<(), ResourceError> {
+        let variant = Variant::new(variant);
+        builder.variant(&variant);
+        for resource in of.resources {
+            builder.insert_shared(&variant, resource);
+        }
+        for resource in databases::resources(&self.routes, fleet, of.group)? {
+            builder.insert(&variant, resource);
+        }
+        Ok(())
     }
 }

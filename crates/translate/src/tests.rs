@@ -5,6 +5,7 @@
     reason = "tests measure how long encoding takes, and ask whether real parts are required"
 )]
 
+mod databases;
 mod draining;
 mod empty;
 mod encoded;

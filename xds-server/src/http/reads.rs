@@ -45,7 +45,7 @@ pub(super) async fn edges(_: Caller, State(app): State<Arc<App>>) -> Answered<ap
 
 #[utoipa::path(get, path = "/v1/databases", responses((status = 200, body = api::Databases)))]
 pub(super) async fn databases(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Databases> {
-    Ok(Json(app.databases.told(&*app.model()?)?))
+    Ok(Json(app.databases.told(&*app.model()?, &app.events.all().0)?))
 }
 
 #[utoipa::path(get, path = "/v1/splits", responses((status = 200, body = api::Splits)))]
@@ -73,7 +73,8 @@ pub(super) async fn what_if(
     let planned = move || (model.what_if(&lost, clock::now()), model, lost);
     let (found, model, lost) = tokio::task::spawn_blocking(planned).await.map_err(|e| broken(&e))?;
     let found = found.map_err(|denial| Refused::from(crate::app::refusal(denial)))?;
-    Ok(Json(words::what_if(&model.fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps)))
+    let traffic = words::what_if(&model.fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps);
+    Ok(Json(app.databases.what_if(&model, traffic)?))
 }
 
 fn not_found(what: &str, name: &str, known: &[String]) -> ApiError {

@@ -28,7 +28,7 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
     let unresolved = app.unresolved.load();
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
-    alarms.extend(app.databases.alarms());
+    alarms.extend(app.databases.alarms(model));
     let driver = driver(app, model);
     let decides = model.store == StoreState::Well && !driver.as_ref().is_some_and(api::DriverState::is_nobody);
     let summary = match (alarms.is_empty() && decides, down, unwell.is_empty()) {

@@ -113,7 +113,12 @@ pub const TABLE: &[Row] = &[
     row(Stage::Blocked, Cue::Chosen, Stage::Promoting, "nothing speaks against a candidate any more"),
     row(Stage::Promoting, Cue::Leased, Stage::Routing, "the new primary has its lease and accepts writes"),
     row(Stage::Promoting, Cue::Overdue, Stage::Fencing, "the candidate did not come: it is fenced as well"),
-    row(Stage::Routing, Cue::Routed, Stage::Rebuilding, "every proxy leads writers to the new primary"),
+    row(
+        Stage::Routing,
+        Cue::Routed,
+        Stage::Rebuilding,
+        "proxies lead writers to the new primary, or are waited for no longer",
+    ),
     row(Stage::Routing, Cue::Mustered, Stage::Routing, MUSTERED),
     row(Stage::Routing, Cue::Lost, Stage::Fencing, LOST),
     row(Stage::Routing, Cue::Asked, Stage::Fencing, ASKED),

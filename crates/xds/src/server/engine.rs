@@ -14,6 +14,7 @@ use super::admission::{Admission, Observer};
 use super::body::AdsService;
 use super::snapshot::{Published, Snapshot};
 use super::status::{NodeStatus, StatusBook};
+use crate::TypeUrl;
 
 /// What a client may cost. Every limit ends the stream that breaks it, and no other.
 #[derive(Debug, Clone)]
@@ -304,6 +305,18 @@ impl Engine {
         let (acked, outstanding) = self.shared.book.progress(|(synced_tag, synced_seq)| match &current {
             Some(p) if p.tag == tag => synced_seq >= p.seq,
             _ => synced_tag >= tag,
+        });
+        Progress { acked, outstanding }
+    }
+
+    /// Of the connected subscribers that are served the resource `name`, how many have accepted all of its type as it was in
+    /// publication `seq` ([`Published::seq`]) or later.
+    #[must_use]
+    pub fn holders(&self, type_url: TypeUrl, name: &str, seq: u64) -> Progress {
+        let current = self.published();
+        let (acked, outstanding) = self.shared.book.holders(type_url, seq, |variant| {
+            let tables = current.as_ref().and_then(|p| p.snapshot.variants.get(variant));
+            tables.is_some_and(|tables| tables[type_url.index()].position(name).is_some())
         });
         Progress { acked, outstanding }
     }

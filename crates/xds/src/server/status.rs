@@ -253,6 +253,24 @@ impl StatusBook {
         nodes
     }
 
+    /// Of the subscribers to a type whose variant `counts`: how many hold publication `seq` of it or a later one, and the others' ids.
+    pub(crate) fn holders(&self, of: TypeUrl, seq: u64, counts: impl Fn(&Variant) -> bool) -> (usize, Vec<String>) {
+        let (mut acked, mut outstanding) = (0, Vec::new());
+        for book in self.books().live.values() {
+            let variant = book.variant.lock().unwrap_or_else(PoisonError::into_inner);
+            let held = &book.types()[of.index()];
+            if held.wildcard.is_none() || !counts(&variant) {
+                continue;
+            }
+            if held.synced.is_some_and(|(_, synced)| synced >= seq) {
+                acked += 1;
+            } else {
+                outstanding.push(book.node.id.clone());
+            }
+        }
+        (acked, outstanding)
+    }
+
     /// Subscribers for which `is_synced` holds on every subscribed type, and the ids of the others.
     pub(crate) fn progress(&self, is_synced: impl Fn((u64, u64)) -> bool) -> (usize, Vec<String>) {
         let mut outstanding = Vec::new();

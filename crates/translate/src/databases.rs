@@ -1,0 +1,212 @@
+//! TCP routes to databases: a `tcp_proxy` listener and a cluster for each, with the members' addresses inline.
+//!
+//! Owns their names and Envoy's settings. Refuses a client group or a member outside the class's permitted set, whatever it is given.
+//! What Envoy does with open connections, and why the listener carries the switch: `docs/database-routes.md`.
+
+use crate::clusters::permitted;
+use crate::values::{address, any, ip, millis, text, tidegate, uint};
+use envoy_types::pb::envoy::config::cluster::v3::{
+    CircuitBreakers, Cluster, OutlierDetection, UpstreamConnectionOptions,
+    circuit_breakers::Thresholds,
+    cluster::{ClusterDiscoveryType, CommonLbConfig, DiscoveryType, DnsLookupFamily},
+};
+use envoy_types::pb::envoy::config::core::v3::TcpKeepalive;
+use envoy_types::pb::envoy::config::endpoint::v3::{
+    ClusterLoadAssignment, Endpoint, LbEndpoint, LocalityLbEndpoints, lb_endpoint::HostIdentifier,
+};
+use envoy_types::pb::envoy::config::listener::v3::{Filter, FilterChain, Listener, filter};
+use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier};
+use envoy_types::pb::envoy::r#type::v3::Percent;
+use envoy_types::pb::google::protobuf::BoolValue;
+use std::net::SocketAddr;
+use tidegate_domain::{ClassIx, Epoch, Fleet, GroupIx, Name, RegionIx, RegionName};
+use tidegate_proto::metadata;
+use tidegate_xds::server::{Resource, ResourceError};
+
+/// The longest that a connection to a member may take to open, in milliseconds.
+const CONNECT_MS: u64 = 1_000;
+/// Members that Envoy tries for one reader.
+const READER_ATTEMPTS: u32 = 3;
+/// Sessions of one route at one Envoy. Its default of 1,024 would be hit before a large `max_connections` is.
+const SESSIONS_MAX: u32 = 20_000;
+
+/// Whom a route serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// Writers, under this epoch: their sessions end with it.
+    Writer(Epoch),
+    /// Clients that accept stale reads.
+    Reader,
+}
+
+/// The door of a member that a route leads to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Upstream {
+    /// The member's name.
+    pub member: Name,
+    /// Where it stands.
+    pub region: RegionName,
+    /// IP address, or a host name that the proxy resolves.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+}
+
+/// One TCP listener of the proxies, and where it leads now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DatabaseRoute {
+    /// The database's name.
+    pub database: Name,
+    /// The class whose permitted set holds, as `payroll/eu`.
+    pub class: String,
+    /// Whom it serves.
+    pub role: Role,
+    /// Where proxies listen.
+    pub listen: SocketAddr,
+    /// Empty: connections are accepted and closed at once.
+    pub upstreams: Vec<Upstream>,
+}
+
+/// `database/payroll/writer`. No listener or class of a fleet has two slashes in its name.
+#[must_use]
+pub fn listener_name(database: &Name, role: &str) -> String {
+    format!("database/{database}/{role}")
+}
+
+impl DatabaseRoute {
+    /// Its listener's name.
+    #[must_use]
+    pub fn name(&self) -> String {
+        listener_name(&self.database, if self.role == Role::Reader { "reader" } else { "writer" })
+    }
+
+    /// Why `fleet` cannot serve it as it is, and the fix.
+    #[must_use]
+    pub fn fault(&self, fleet: &Fleet) -> Option<String> {
+        let outside = |class| {
+            let inside = |to: &Upstream| fleet.region(&to.region).is_some_and(|region| fleet.permits(class, region));
+            let Upstream { member, region, .. } = self.upstreams.iter().find(|to| !inside(to))?;
+            Some(format!("{member} stands in {region}, where {} is not permitted; switch over", self.class))
+        };
+        self.class_in(fleet).map_or_else(Some, outside)
+    }
+
+    /// The class under which `fleet` serves it, or why no proxy gets it.
+    fn class_in(&self, fleet: &Fleet) -> Result<ClassIx, String> {
+        let port = self.listen.port();
+        // A proxy gives the port to whichever listener comes first, and that must not cost a service its traffic.
+        if let Some(service) = fleet.services.iter().find(|service| service.listener.port == port) {
+            return Err(format!("service {} listens at port {port} too; choose another in spec.routes", service.name));
+        }
+        let unknown = || format!("the fleet has no class `{}`; correct spec.class", self.class);
+        crate::names::class(fleet, &self.class).ok_or_else(unknown)
+    }
+
+    /// What the proxies of `group` are told; none where they may not carry this data.
+    pub(crate) fn translate(&self, fleet: &Fleet, group: GroupIx) -> Option<(Cluster, Listener)> {
+        let class = self.class_in(fleet).ok().filter(|class| fleet.permits_group(*class, group))?;
+        let placed = self.upstreams.iter().filter_map(|upstream| Some((upstream, fleet.region(&upstream.region)?)));
+        let upstreams: Vec<_> = placed.filter(|(_, region)| fleet.permits(class, *region)).collect();
+        // A cluster per primary: the listener's update is then the whole switch, and no session begins between two updates.
+        let name = match (self.role, upstreams.first()) {
+            (Role::Writer(_), Some((primary, _))) => format!("{}/{}", self.name(), primary.member),
+            (Role::Writer(_), None) | (Role::Reader, _) => self.name(),
+        };
+        let listener = self.listener(fleet, class, &name);
+        Some((cluster(fleet, class, name, &upstreams), listener))
+    }
+
+    fn listener(&self, fleet: &Fleet, class: ClassIx, cluster: &str) -> Listener {
+        // Envoy ends open connections only when their filter chain changes: it holds what a session must not outlive.
+        let (metadata, attempts) = match self.role {
+            Role::Writer(epoch) => (tidegate([(metadata::EPOCH, text(epoch.to_string()))]), 1),
+            Role::Reader => (tidegate([(metadata::PERMITTED, permitted(fleet, class))]), READER_ATTEMPTS),
+        };
+        let proxy = TcpProxy {
+            stat_prefix: self.name().replace('/', "_"),
+            cluster_specifier: Some(ClusterSpecifier::Cluster(cluster.to_owned())),
+            // Off: pools keep sessions idle for longer than Envoy's hour.
+            idle_timeout: millis(0),
+            max_connect_attempts: uint(attempts),
+            ..TcpProxy::default()
+        };
+        let filter = Filter {
+            name: "envoy.filters.network.tcp_proxy".to_owned(),
+            config_type: Some(filter::ConfigType::TypedConfig(any(&proxy))),
+        };
+        Listener {
+            name: self.name(),
+            address: address(&self.listen.ip().to_string(), self.listen.port()),
+            filter_chains: vec![FilterChain { filters: vec![filter], metadata, ..FilterChain::default() }],
+            tcp_keepalive: keepalive(),
+            ..Listener::default()
+        }
+    }
+}
+
+/// The encoded resources of all `routes` that `group` gets.
+pub(crate) fn resources(
+    routes: &[DatabaseRoute],
+    fleet: &Fleet,
+    group: GroupIx,
+) -> Result<Vec<Resource>, ResourceError> {
+    let encode = |(cluster, listener): (Cluster, Listener)| {
+        [Resource::from_message(&cluster.name, &cluster), Resource::from_message(&listener.name, &listener)]
+    };
+    routes.iter().filter_map(|route| route.translate(fleet, group)).flat_map(encode).collect()
+}
+
+fn keepalive() -> Option<TcpKeepalive> {
+    use tidegate_proto::keepalive::{INTERVAL_SECONDS, PROBES};
+    let every = uint(INTERVAL_SECONDS);
+    Some(TcpKeepalive { keepalive_probes: uint(PROBES), keepalive_time: every, keepalive_interval: every })
+}
+
+fn cluster(fleet: &Fleet, class: ClassIx, name: String, upstreams: &[(&Upstream, RegionIx)]) -> Cluster {
+    let endpoint = |(upstream, region): &(&Upstream, RegionIx)| LbEndpoint {
+        host_identifier: Some(HostIdentifier::Endpoint(Endpoint {
+            address: address(&upstream.host, upstream.port),
+            ..Endpoint::default()
+        })),
+        metadata: tidegate([(metadata::JURISDICTION, text(fleet.regions[region.at()].jurisdiction.to_string()))]),
+        ..LbEndpoint::default()
+    };
+    let lb_endpoints = upstreams.iter().map(endpoint).collect();
+    let by_name = upstreams.iter().any(|(upstream, _)| ip(&upstream.host).is_none());
+    let discovery = if by_name { DiscoveryType::StrictDns } else { DiscoveryType::Static };
+    let sessions = uint(SESSIONS_MAX);
+    let limits = Thresholds { max_connections: sessions, max_pending_requests: sessions, ..Thresholds::default() };
+    Cluster {
+        metadata: tidegate([(metadata::PROTOCOL, text(metadata::TCP)), (metadata::PERMITTED, permitted(fleet, class))]),
+        cluster_discovery_type: Some(ClusterDiscoveryType::Type(discovery as i32)),
+        dns_lookup_family: DnsLookupFamily::V4Preferred as i32,
+        // Envoy takes no other cluster while one warms: traffic must not wait for a resolver.
+        wait_for_warm_on_init: Some(BoolValue { value: false }),
+        load_assignment: Some(ClusterLoadAssignment {
+            cluster_name: name.clone(),
+            endpoints: vec![LocalityLbEndpoints { lb_endpoints, ..LocalityLbEndpoints::default() }],
+            ..ClusterLoadAssignment::default()
+        }),
+        connect_timeout: millis(CONNECT_MS),
+        circuit_breakers: Some(CircuitBreakers { thresholds: vec![limits], ..CircuitBreakers::default() }),
+        // One failed connection sets a standby aside, so that the next attempt goes elsewhere; when all are aside, all are tried.
+        outlier_detection: (upstreams.len() > 1).then(|| OutlierDetection {
+            consecutive_5xx: uint(1),
+            interval: millis(1_000),
+            base_ejection_time: millis(5_000),
+            max_ejection_time: millis(10_000),
+            max_ejection_percent: uint(100),
+            ..OutlierDetection::default()
+        }),
+        common_lb_config: Some(CommonLbConfig {
+            healthy_panic_threshold: Some(Percent { value: 1.0 }),
+            ..CommonLbConfig::default()
+        }),
+        upstream_connection_options: Some(UpstreamConnectionOptions {
+            tcp_keepalive: keepalive(),
+            ..UpstreamConnectionOptions::default()
+        }),
+        name,
+        ..Cluster::default()
+    }
+}
