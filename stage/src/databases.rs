@@ -11,6 +11,7 @@ mod load;
 mod member;
 pub mod patroni;
 pub mod postgres;
+pub mod proxy;
 mod server;
 pub(crate) mod stories;
 

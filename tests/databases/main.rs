@@ -5,4 +5,5 @@ mod gate;
 mod guard;
 mod operations;
 mod refusals;
+mod routes;
 mod trial;

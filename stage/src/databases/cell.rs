@@ -3,6 +3,7 @@
 use super::fleet::{self, EUROPE, Fleet, Region};
 use super::load::{Load, SCHEMA, app};
 use super::postgres::{alone, bin, give, init};
+use super::proxy::Routes;
 use super::{DATABASE, Ground, Member, PATIENCE, Server, output, until};
 use crate::etcd::Etcd;
 use crate::network::on_path;
@@ -28,11 +29,13 @@ pub struct Plan {
     pub store_members: usize,
     /// Servers.
     pub servers: usize,
+    /// The TCP routes that the database's file declares.
+    pub routes: Option<Routes>,
 }
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { regions: EUROPE.to_vec(), writes_wait_for: 1, store_members: 1, servers: 1 }
+        Self { regions: EUROPE.to_vec(), writes_wait_for: 1, store_members: 1, servers: 1, routes: None }
     }
 }
 

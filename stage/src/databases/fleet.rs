@@ -89,7 +89,7 @@ pub(super) fn database_file(ground: &Ground) -> PathBuf {
 
 pub(super) fn write_database(ground: &Ground, members: &[Member], plan: &Plan) -> Result<()> {
     let mut spec = format!("\n  writesWaitFor: {}\n  class: payroll/eu\n  members:\n", plan.writes_wait_for);
-    for (number, Member { name, region, agent, writer, replication, .. }) in members.iter().enumerate() {
+    for (number, Member { name, region, agent, writer, replication, reader, .. }) in members.iter().enumerate() {
         spec += &format!(
             "    - name: {name}
       number: {number}
@@ -97,9 +97,13 @@ pub(super) fn write_database(ground: &Ground, members: &[Member], plan: &Plan) -
       agent: https://{agent}
       writer: {writer}
       replication: {replication}
+      reader: {reader}
 ",
             region.name
         );
+    }
+    if let Some(routes) = plan.routes {
+        spec += &format!("  routes:\n    writer: {}\n    reader: {}\n", routes.writer, routes.reader);
     }
     std::fs::write(database_file(ground), document("Database", DATABASE, &spec))?;
     give(&database_file(ground))

@@ -1,0 +1,67 @@
+//! A real Envoy or `edge-proxy` that carries the TCP routes of a cell's database.
+
+use super::ground::{Ground, Host, flags};
+use super::{DATABASE, Server, output};
+use crate::envoy;
+use crate::process::Running;
+use anyhow::{Context, Result};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use tokio::process::Command;
+
+/// Where a proxy listens for the clients of the database.
+#[derive(Debug, Clone, Copy)]
+pub struct Routes {
+    /// Leads to the primary.
+    pub writer: SocketAddr,
+    /// Leads to standbys.
+    pub reader: SocketAddr,
+}
+
+impl Routes {
+    /// Two free addresses.
+    ///
+    /// # Errors
+    /// When there are none left.
+    pub fn free(ground: &Ground) -> Result<Self> {
+        Ok(Self { writer: ground.address(Host::Control)?, reader: ground.address(Host::Control)? })
+    }
+}
+
+/// The real Envoy: named by `TIDEGATE_ENVOY`, on PATH, or where `cargo xtask setup` puts it.
+#[must_use]
+pub fn find_envoy(ground: &Ground) -> Option<PathBuf> {
+    let named = std::env::var_os("TIDEGATE_ENVOY").map(PathBuf::from);
+    envoy::find(named.as_deref()).or_else(|| envoy::find(Some(&ground.paths.bin.join("../tools/envoy"))))
+}
+
+/// Starts the Envoy `envoy-1` at `server`, with a drain time of 1 s. It listens where the database's file says.
+///
+/// # Errors
+/// When there is no Envoy, or it cannot be started.
+pub async fn start_envoy(ground: &Ground, server: &Server) -> Result<Running> {
+    let (admin, file) = (ground.address(Host::Control)?, ground.paths.file("envoy.json"));
+    let mut bootstrap = Command::new(ground.program("tidegate")?);
+    bootstrap.args(["bootstrap", "envoy", "--node", "envoy-1", "--group", "edge-de", "--insecure-plaintext"]);
+    std::fs::write(&file, output(bootstrap.args(flags(&[("--admin", &admin), ("--xds", &server.xds)]))).await?)?;
+    ground.start("envoy-1", Host::Control, &find_envoy(ground).context("no Envoy")?, envoy::arguments(&file, 0))
+}
+
+/// Starts the edge `edge-1` at `server`, with the state that an earlier one left on disk. It listens at `routes`.
+///
+/// # Errors
+/// When it is not built.
+pub fn start_edge(ground: &Ground, server: &Server, routes: Routes) -> Result<Running> {
+    let mut args = flags(&[
+        ("--node", &"edge-1"),
+        ("--group", &"edge-de"),
+        ("--server", &format!("http://{}", server.xds)),
+        ("--state-dir", &ground.paths.file("edge-1").display()),
+        ("--admin", &ground.address(Host::Control)?),
+        ("--listen-override", &format!("public={}", ground.address(Host::Control)?)),
+        ("--listen-override", &format!("database/{DATABASE}/writer={}", routes.writer)),
+        ("--listen-override", &format!("database/{DATABASE}/reader={}", routes.reader)),
+    ]);
+    args.push("--insecure-plaintext".to_owned());
+    ground.start("edge-1", Host::Control, &ground.program("edge-proxy")?, args)
+}
