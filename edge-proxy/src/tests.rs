@@ -1,5 +1,6 @@
 //! The table as a whole: what is sent, against where requests would go.
 
+#[expect(dead_code, reason = "TCP routes are tested on loopback")]
 #[path = "../tests/loopback/resources.rs"]
 pub(crate) mod resources;
 
