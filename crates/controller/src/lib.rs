@@ -6,6 +6,7 @@
 
 mod apart;
 mod asks;
+mod changed;
 mod commit;
 mod controller;
 mod demand;

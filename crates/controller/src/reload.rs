@@ -1,6 +1,7 @@
 //! A new configuration: taken whole or not at all, by all edges or by one first.
 
 use crate::asks::{Asked, Asker, REASON_MAX, SUBJECT_MAX};
+use crate::changed::{self, Changed};
 use crate::commit::{Change, Turn};
 use crate::controller::{Controller, Live, event};
 use crate::effect::{Answer, Denial, DenialKind};
@@ -14,6 +15,10 @@ use tidegate_record::{EventKind, NamedIntents, Rollout};
 
 /// Drains named as ended in the journal, at most; the answer names all.
 const NAMED_MAX: usize = 8;
+/// Fewer requests within the window do not try a change: so many must fail before a trial is taken back.
+const TRIED_BY: u64 = 5;
+/// Changes named as not tried, at most.
+const UNTRIED_MAX: usize = 8;
 /// Lines of what a configuration changes that its row keeps, at most, and bytes of each: the row has to fit behind one key.
 const CHANGES_MAX: usize = 64;
 const CHANGE_MAX: usize = 300;
@@ -38,6 +43,14 @@ pub(crate) struct Passed {
     pub(crate) row: Rollout,
     pub(crate) yes_remove: bool,
     pub(crate) accept_gap: bool,
+}
+
+/// Tells whoever sends a configuration what its trial will not show.
+fn warning(edge: &str, untried: &[&str]) -> Option<String> {
+    let named = untried.chunks(UNTRIED_MAX).next()?;
+    let more = untried.len() - named.len();
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    Some(format!("not tried: edge {edge} has too few requests for {}{more}", named.join(", ")))
 }
 
 impl Controller {
@@ -74,7 +87,8 @@ impl Controller {
             let sentences = vec![format!("revision {} and its policy hold already", fleet.revision)];
             return Ok(Asked::Told(Answer::unchanged(sentences)));
         }
-        let edge = self.first(live, &fleet, &how.first, now)?;
+        let changed = changed::between(&live.fleet, &fleet);
+        let edge = self.first((&live.fleet, &fleet), &changed, &how.first, now)?;
         let gaps = tidegate_kernel::gaps(&fleet, &mask);
         if !gaps.is_empty() && !how.accept_gap {
             let why = format!("under revision {} {} losses have no authorised plan", fleet.revision, gaps.len());
@@ -87,6 +101,7 @@ impl Controller {
         let (change, mut answer) = self.turning(live, asker, passed.clone(), now);
         if !passed.row.edge.is_empty() {
             answer.sentences.insert(0, format!("edge {} tries it first", passed.row.edge));
+            answer.sentences.extend(warning(&passed.row.edge, &self.untried(&changed, &passed.row.edge, now)));
         }
         if how.dry_run {
             return Ok(Asked::Told(Answer::unchanged(answer.sentences)));
@@ -98,7 +113,13 @@ impl Controller {
     }
 
     /// The edge that has it before all others; without a name: all have it at once.
-    fn first(&self, live: &Live, new: &Fleet, first: &First, now: Now) -> Result<EdgeHere, Denial> {
+    fn first(
+        &self,
+        fleets: (&Fleet, &Fleet),
+        changed: &[Changed],
+        first: &First,
+        now: Now,
+    ) -> Result<EdgeHere, Denial> {
         let First::Edge { named, edges } = first else { return Ok(EdgeHere::default()) };
         if let Some(trial) = &self.rollouts.trial {
             let Rollout { id, to, edge, .. } = &trial.passed.row;
@@ -107,7 +128,14 @@ impl Controller {
             return Err(Denial::new(DenialKind::OnTrial, why, lift));
         }
         let fare = |edge: &str| self.window.fare(edge, now.mono);
-        tried::choose((&live.fleet, new), named.as_deref(), edges, fare).cloned()
+        let untried = |edge: &str| self.untried(changed, edge, now).len();
+        tried::choose(fleets, named.as_deref(), edges, fare, untried).cloned()
+    }
+
+    /// What a trial at `edge` would say nothing of.
+    fn untried<'a>(&self, changed: &'a [Changed], edge: &str, now: Now) -> Vec<&'a str> {
+        let too_few = |which| self.window.issued(edge, which, now.mono) < TRIED_BY;
+        changed.iter().filter(|c| c.met_by.is_none_or(too_few)).map(|c| c.what.as_str()).collect()
     }
 
     fn row_of(

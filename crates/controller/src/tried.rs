@@ -28,6 +28,8 @@ pub(crate) fn fare(classes: &[ClassLoad]) -> Fare {
 struct Preference<'a> {
     /// An edge without requests shows only that it takes the configuration.
     idle: bool,
+    /// Changes that too few of its requests meet.
+    untried: usize,
     /// What is wrong is taken back there without the store.
     elsewhere: bool,
     /// Fewer requests meet what may be wrong; where there are not enough anyway, more are better.
@@ -35,12 +37,13 @@ struct Preference<'a> {
     name: &'a str,
 }
 
-/// The edge that tries a configuration: `named`, or the one whose trial costs least and still says something.
+/// The edge that tries a configuration: `named`, or of those that leave the fewest changes `untried` the one whose trial costs least.
 pub(crate) fn choose<'a>(
     (old, new): (&Fleet, &Fleet),
     named: Option<&str>,
     edges: &'a [EdgeHere],
     fare: impl Fn(&str) -> Fare,
+    untried: impl Fn(&str) -> usize,
 ) -> Result<&'a EdgeHere, Denial> {
     let served = |fleet: &Fleet, group: &str| fleet.groups.iter().any(|g| g.name.as_str() == group);
     let able = edges.iter().filter(|e| served(old, &e.group) && served(new, &e.group));
@@ -58,7 +61,13 @@ pub(crate) fn choose<'a>(
         let (name, fare) = (edge.name.as_str(), fare(&edge.name));
         let requests = i128::from(fare.issued);
         let idle = !fare.says_something();
-        Preference { idle, elsewhere: edge.elsewhere, requests: if idle { -requests } else { requests }, name }
+        Preference {
+            idle,
+            untried: untried(name),
+            elsewhere: edge.elsewhere,
+            requests: if idle { -requests } else { requests },
+            name,
+        }
     };
     able.iter().copied().min_by_key(preference).ok_or_else(|| {
         let why = "no edge can try it first: none is connected that holds what stands and whose group stays";
@@ -103,7 +112,7 @@ mod tests {
             Fare { issued, ..Fare::default() }
         };
         let choose = |named: Option<&str>, edges: &[EdgeHere]| {
-            super::choose((&old, &new), named, edges, of)
+            super::choose((&old, &new), named, edges, of, |_| 0)
                 .map(|e| e.name.clone())
                 .map_err(|d| (d.kind, d.details.join("")))
         };

@@ -5,6 +5,7 @@
 //! `apart`'s.
 
 use crate::apart::{self, Apart};
+use crate::changed::Requests;
 use crate::input::LoadIn;
 use crate::names::Names;
 use crate::sorted;
@@ -12,7 +13,7 @@ use crate::tried;
 use crate::usual::{self, Key, Timed, Times};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_domain::{
-    Blame, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, RegionIx, ServiceIx, Traffic,
+    Blame, ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, RegionIx, ServiceIx, Traffic,
 };
 use tidegate_kernel::trial::Fare;
 
@@ -60,11 +61,13 @@ pub(crate) enum Part<'a> {
     Endpoint(Site, EndpointIx),
 }
 
-/// Both lists as `sorted` has them.
+/// All lists as `sorted` has them.
 #[derive(Debug, Clone)]
 struct Report {
     at: Mono,
     fare: Fare,
+    /// Requests.
+    classes: Vec<(ClassIx, u64)>,
     places: Vec<(Site, Row)>,
     endpoints: Vec<((Site, EndpointIx), Row)>,
 }
@@ -203,9 +206,13 @@ impl Window {
             Some(((site, of.endpoint), Row::new(of.issued, of.errors, of.timed, of.took)))
         });
         let (places, endpoints) = (sorted::folded(places, Row::add), sorted::folded(single.collect(), Row::add));
+        let fare = tried::fare(classes);
+        let issued = |of| tried::fare(std::slice::from_ref(of)).issued;
+        let classes = classes.iter().filter_map(|of| Some((names.class(&of.class)?, issued(of))));
+        let classes = sorted::folded(classes.collect(), |sum: &mut u64, more| *sum = sum.saturating_add(more));
         let known = self.edges.entry(edge.clone()).or_insert_with(|| Edge { group, reports: VecDeque::new() });
         known.group = group;
-        known.reports.push_back(Report { at: now, fare: tried::fare(classes), places, endpoints });
+        known.reports.push_back(Report { at: now, fare, classes, places, endpoints });
         if known.reports.len() > REPORTS_MAX {
             known.reports.pop_front();
         }
@@ -216,6 +223,15 @@ impl Window {
         let mut sum = Fare::default();
         self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).for_each(|r| sum.then(r.fare));
         sum
+    }
+
+    /// How many such requests an edge has had within the window.
+    pub(crate) fn issued(&self, edge: &str, which: Requests, now: Mono) -> u64 {
+        let of = |report: &Report| match which {
+            Requests::Of(class) => sorted::get(&report.classes, &class).copied(),
+            Requests::To(site) => sorted::get(&report.places, &site).map(|row| row.issued),
+        };
+        self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).filter_map(of).fold(0, u64::saturating_add)
     }
 
     /// Drops what has left the window.

@@ -255,3 +255,28 @@ fn a_reload_for_all_at_once_has_a_row_too() {
     assert!(w.trials.iter().all(|(_, trial)| trial.is_none()));
     assert!(Arc::ptr_eq(&w.fleet(), &new.fleet));
 }
+
+/// What is answered where one edge of each group could try the example with this edit.
+fn offered(edit: (&str, &str), named: Option<&str>) -> Vec<String> {
+    let mut w = settled();
+    let here = |group: &str| EdgeHere { name: format!("{group}-1"), group: group.to_owned(), elsewhere: false };
+    let first = First::Edge { named: named.map(str::to_owned), edges: vec![here("edge-de"), here("edge-us")] };
+    let from = w.model().fleet.revision;
+    w.ask(reload_first(&payroll(&[edit]), from, first)).unwrap().sentences
+}
+
+#[test]
+fn the_edge_that_tries_has_requests_that_meet_the_change_or_that_is_said() {
+    for (edit, edge, other, what) in [
+        (("value: eu }", "value: ue }"), "edge-de-1", "edge-us-1", "class payroll/eu"),
+        (("value: us-ca }", "value: ca }"), "edge-us-1", "edge-de-1", "class payroll/us-ca"),
+        (("127.0.11.11,", "127.0.11.99,"), "edge-de-1", "edge-us-1", "the endpoints of payroll in aws/eu-central-1"),
+        (("127.0.12.11,", "127.0.12.99,"), "edge-us-1", "edge-de-1", "the endpoints of payroll in aws/us-east-1"),
+    ] {
+        let said = offered(edit, None);
+        assert_eq!(said[0], format!("edge {edge} tries it first"), "{what}");
+        assert!(!said.iter().any(|s| s.starts_with("not tried")), "{said:?}");
+        let said = offered(edit, Some(other));
+        assert!(said.contains(&format!("not tried: edge {other} has too few requests for {what}")), "{said:?}");
+    }
+}
