@@ -6,8 +6,12 @@
 use crate::clock::now_ns;
 use crate::raw::{Lines, Received, Traffic};
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
+use envoy_types::pb::envoy::config::listener::v3::{Filter, Listener, filter::ConfigType};
+use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
+    HttpConnectionManager, http_connection_manager::RouteSpecifier,
+};
 use hyper_util::rt::TokioIo;
-use prost::Message;
+use prost::{Message, Name};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -84,7 +88,7 @@ fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<Bytes>) -> ClientCon
     }
     let bytes = Arc::clone(bytes);
     ClientConfig {
-        in_order: true,
+        from_first: true,
         subscriptions: [TypeUrl::Cds, TypeUrl::Lds].map(|t| (t, vec!["*".to_owned()])).to_vec(),
         backoff_max: BACKOFF_MAX,
         connect: Connect::new(move |endpoint| {
@@ -125,11 +129,27 @@ async fn subscriber(config: ClientConfig, lines: Arc<Lines>, coming: OwnedSemaph
             let names = update.added.into_iter().map(|r| r.name).collect();
             done = done.and(client.subscribe(TypeUrl::Eds, names).await);
             done = done.and(client.unsubscribe(TypeUrl::Eds, update.removed).await);
+        } else if update.token.type_url == TypeUrl::Lds {
+            done = done.and(client.subscribe(TypeUrl::Rds, routes_of(&update)).await);
         }
         if done.is_err() {
             return;
         }
     }
+}
+
+/// The route configurations that these listeners name.
+fn routes_of(update: &Update) -> Vec<String> {
+    let named = |filter: Filter| {
+        let ConfigType::TypedConfig(config) = filter.config_type? else { return None };
+        let config = Some(config).filter(|c| c.type_url == HttpConnectionManager::type_url())?;
+        match HttpConnectionManager::decode(config.value.as_slice()).ok()?.route_specifier? {
+            RouteSpecifier::Rds(rds) => Some(rds.route_config_name),
+            _ => None,
+        }
+    };
+    let listeners = update.added.iter().filter_map(|r| Listener::decode(r.value.clone()).ok());
+    listeners.flat_map(|l| l.filter_chains).flat_map(|chain| chain.filters).filter_map(named).collect()
 }
 
 fn received(node: &str, server: &str, update: &Update) -> Received {

@@ -58,10 +58,10 @@ impl fmt::Debug for Connect {
 /// How to subscribe.
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
-    /// Server addresses (`http://host:port` or `https://…`), tried in turn. At least one.
+    /// Server addresses (`http://host:port` or `https://…`), tried in turn, in an order that follows from the node's id. At least one.
     pub servers: Vec<String>,
     /// Begin with the first of them. Else the node's id says with which, so that clients of one list spread over all.
-    pub in_order: bool,
+    pub from_first: bool,
     /// Who we are.
     pub node: NodeIdentity,
     /// What is wanted from the start: names, or `*`.
@@ -74,7 +74,8 @@ pub struct ClientConfig {
     pub connect_timeout: Duration,
     /// HTTP/2 PING interval, and the bound on its answer: finds a server that hangs.
     pub keepalive: Duration,
-    /// First pause after every server failed in turn; doubles, with jitter.
+    /// First pause after every server failed in turn; doubles, with jitter. After a stream that had served, the pause is
+    /// drawn evenly from zero to three times this.
     pub backoff_min: Duration,
     /// Longest pause.
     pub backoff_max: Duration,
@@ -94,7 +95,7 @@ impl ClientConfig {
         Self {
             servers,
             node,
-            in_order: false,
+            from_first: false,
             subscriptions: Vec::new(),
             known: BTreeMap::new(),
             connect: Connect::default(),
@@ -174,10 +175,11 @@ impl AdsClient {
         if config.servers.is_empty() {
             return Err(ClientError::NoServer);
         }
-        if !config.in_order {
+        if !config.from_first {
             let first = first_of(&config.node.id, config.servers.len());
             config.servers.rotate_left(first);
         }
+        shuffle(&config.node.id, &mut config.servers[1..]);
         let endpoints = config.servers.iter().map(|address| endpoint(address, &config)).collect::<Result<_, _>>()?;
         let (commands, commands_rx) = mpsc::channel(64);
         let (events, events_rx) = mpsc::channel(config.events_max.max(1));
@@ -277,6 +279,13 @@ fn first_of(node: &str, servers: usize) -> usize {
     mixed as usize % servers.max(1)
 }
 
+/// Gives `node` an order of its own (Fisher–Yates), so that the clients of a lost server spread over all others.
+fn shuffle(node: &str, servers: &mut [String]) {
+    for last in (1..servers.len()).rev() {
+        servers.swap(last, first_of(&format!("{last} {node}"), last + 1));
+    }
+}
+
 pub(super) fn endpoint(address: &str, config: &ClientConfig) -> Result<Endpoint, ClientError> {
     let wrong = |reason: String| ClientError::Address { address: address.to_owned(), reason };
     let endpoint = Endpoint::from_shared(address.to_owned())
@@ -333,7 +342,9 @@ impl ClientTask {
             }
             if served || failed % self.endpoints.len() == 0 {
                 let pause = pauses.next().unwrap_or(self.config.backoff_max);
-                let pause = if served { pause / 4 } else { pause.min(self.config.backoff_max) };
+                // The first one is `backoff_min` and a jitter of up to as much again.
+                let jitter = pause.saturating_sub(self.config.backoff_min);
+                let pause = if served { jitter * 3 } else { pause.min(self.config.backoff_max) };
                 if self.meanwhile(sleep(pause)).await.is_err() {
                     return;
                 }

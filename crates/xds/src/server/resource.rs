@@ -64,7 +64,7 @@ impl Resource {
         }
         let hash = digest(&SHA256, value);
         let hash = hash.as_ref();
-        let version: String = hash[..16].iter().map(|b| format!("{b:02x}")).collect();
+        let version: String = hash[..8].iter().map(|b| format!("{b:02x}")).collect();
         // 0 and 1 are spoken for by the subscription state ("nothing held", "something else held").
         let content =
             u64::from_be_bytes([hash[0], hash[1], hash[2], hash[3], hash[4], hash[5], hash[6], hash[7]]).max(2);
@@ -84,10 +84,15 @@ impl Resource {
         &self.name
     }
 
-    /// 32 hex digits: the first 16 bytes of the SHA-256 of the content.
+    /// 16 hex digits: the first 8 bytes of the SHA-256 of the content.
     #[must_use]
     pub fn version(&self) -> &Arc<str> {
         &self.version
+    }
+
+    /// Whether a client that holds `version` holds this content. Earlier builds wrote 32 digits of the same hash.
+    pub(crate) fn is_version(&self, version: &str) -> bool {
+        version.starts_with(&*self.version)
     }
 
     /// One entry of field 2 of `DeltaDiscoveryResponse`, key and length included.
@@ -144,7 +149,7 @@ mod tests {
         let entry = &response.resources[0];
         assert_eq!(entry.name, "payroll");
         assert_eq!(entry.version, resource.version().as_ref());
-        assert_eq!(entry.version.len(), 32);
+        assert_eq!(entry.version.len(), 16);
         let any = entry.resource.as_ref().unwrap();
         assert_eq!(any.type_url, TypeUrl::Cds.as_str());
         assert_eq!(Cluster::decode(any.value.as_slice()).unwrap(), cluster);
@@ -156,7 +161,9 @@ mod tests {
         assert_eq!(make("a", b"x").version(), make("b", b"x").version());
         assert_ne!(make("a", b"x").version(), make("a", b"y").version());
         // Golden: a restart, or another replica, must give the same text.
-        assert_eq!(make("a", b"x").version().as_ref(), "2d711642b726b04401627ca9fbac32f5");
+        assert_eq!(make("a", b"x").version().as_ref(), "2d711642b726b044");
+        let held = ["2d711642b726b044", "2d711642b726b04401627ca9fbac32f5", "2d711642b726b045", "2d71", ""];
+        assert_eq!(held.map(|version| make("a", b"x").is_version(version)), [true, true, false, false, false]);
     }
 
     #[test]

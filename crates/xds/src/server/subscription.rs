@@ -210,7 +210,7 @@ impl Subscription {
         if let Some(at) = self.table.position(name) {
             if self.wanted(at) {
                 let resource = &self.table.resources[at];
-                self.held[at] = if resource.version().as_ref() == version { resource.content() } else { OTHER };
+                self.held[at] = if resource.is_version(version) { resource.content() } else { OTHER };
             }
         } else if let Some(entry) = self.outside.get_mut(name) {
             entry.held = true;

@@ -13,7 +13,7 @@ use crate::support::*;
 fn client_config(servers: &[&Server], id: &str) -> ClientConfig {
     let addresses = servers.iter().map(|s| format!("http://{}", s.address)).collect();
     let mut config = ClientConfig::new(addresses, NodeIdentity { id: id.into(), ..NodeIdentity::default() });
-    config.in_order = true;
+    config.from_first = true;
     (config.backoff_min, config.backoff_max) = (Duration::from_millis(10), Duration::from_millis(50));
     config.subscriptions = vec![(Cds, vec!["*".into()])];
     config
@@ -94,7 +94,7 @@ async fn a_client_begins_where_its_name_says_and_goes_on_from_there() {
     let servers = [server(&items).await, server(&items).await, server(&items).await];
     let client = |id: &str| {
         let mut config = client_config(&[&servers[0], &servers[1], &servers[2]], id);
-        config.in_order = false;
+        config.from_first = false;
         AdsClient::spawn(config).unwrap()
     };
     let mut begun = [0; 3];
@@ -108,7 +108,27 @@ async fn a_client_begins_where_its_name_says_and_goes_on_from_there() {
     let first = found(&mut events, &servers).await;
     assert_eq!(found(&mut again, &servers).await, first, "after a start it is there again");
     servers[first].engine.shutdown(Duration::ZERO);
-    assert_eq!(found(&mut events, &servers).await, (first + 1) % 3);
+    assert_ne!(found(&mut events, &servers).await, first);
+}
+
+#[tokio::test]
+async fn the_clients_of_a_lost_server_spread_over_all_others() {
+    let items = [(Cds, "a", "ca")];
+    let servers = [server(&items).await, server(&items).await, server(&items).await];
+    let mut clients = Vec::new();
+    for n in 0..40 {
+        let mut config = client_config(&[&servers[0], &servers[1], &servers[2]], &format!("edge-{n}"));
+        config.connect_timeout = SOON;
+        let (client, mut events, _task) = AdsClient::spawn(config).unwrap();
+        assert_eq!(found(&mut events, &servers).await, 0);
+        clients.push((client, events));
+    }
+    servers[0].engine.shutdown(Duration::ZERO);
+    let mut came = [0; 3];
+    for (_, events) in &mut clients {
+        came[found(events, &servers).await] += 1;
+    }
+    assert!(came[1] >= 12 && came[2] >= 12, "{came:?}");
 }
 
 #[tokio::test]
