@@ -318,9 +318,10 @@ fn ailing_line(a: &Ailing) -> String {
     let s =
         |ms: Option<i64>| ms.map_or_else(|| "never".to_owned(), |ms| format!("{}.{:02} s", ms / 1000, ms % 1000 / 10));
     let ms = |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| format!("{}.{} ms", us / 1000, us % 1000 / 100));
+    let all = 100.0 * (a.failed_get + a.failed_post) as f64 / (a.get + a.post).max(1) as f64;
     format!(
-        "{} loses weight after {}, all of it after {}; in {}.{} s {} of {} GETs and {} of {} POSTs failed; {} requests \
-         reached it after 15 s; p99 there {} → {}; back {} after the repair, fell {} times again",
+        "{} loses weight after {}, all of it after {}; in {}.{} s {} of {} GETs and {} of {} POSTs failed, {all:.2} % of all; \
+         {} requests reached it after 15 s; p99 there {} → {}; back {} after the repair, fell {} times again",
         a.place,
         s(a.weight_falls_ms),
         s(a.weight_gone_ms),

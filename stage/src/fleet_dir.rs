@@ -6,7 +6,7 @@ use crate::topology::Topology;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
-use tidegate_domain::{CheckKind, ClassMatch, Fleet, Millis, Permitted, PicoDollars, Service};
+use tidegate_domain::{Bps, CheckKind, ClassMatch, Fleet, Millis, Permitted, PicoDollars, Service};
 
 /// A fleet and the policy documents that stand beside it.
 #[derive(Debug, Clone)]
@@ -66,6 +66,10 @@ pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<St
         for service in &mut fleet.services {
             service.listener.address = envoy.address.ip().to_string();
         }
+    }
+    // The cloud that dies with a server is to carry 60 % of all requests or more. Under the example's cap of 60 % a class it cannot.
+    if topology.servers.len() > 1 {
+        fleet.classes.iter_mut().for_each(|class| class.provider_share_max = Bps::clamped(8_000));
     }
     fleet.rules.min_residency = Millis(20_000);
     fleet

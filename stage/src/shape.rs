@@ -189,6 +189,8 @@ pub(crate) struct Servers {
     pub moved_ms: Option<i64>,
     /// Bytes that this took, in both directions, all that HTTP/2 adds included.
     pub moved_bytes: Option<u64>,
+    /// Those of them that the servers sent.
+    pub moved_bytes_from_servers: Option<u64>,
 }
 
 /// A place that answers its data badly and its health path well. Counts of failures run from the fault until the place

@@ -7,7 +7,7 @@ use super::{CARRIES_NS, Run};
 use crate::backend::ANCHOR;
 use crate::clock::ms_between;
 use crate::network::stands_at;
-use crate::raw::ServerLine;
+use crate::raw::{ServerLine, Traffic};
 use crate::shape::Servers;
 use std::collections::BTreeMap;
 
@@ -36,7 +36,8 @@ impl Run {
             changed_resources: self.changed_resources(from, to),
             moved: left,
             moved_ms: moved.map(|t| ms_between(from, t)),
-            moved_bytes: moved.map(|t| self.bytes_between(from, t)),
+            moved_bytes: moved.map(|t| self.bytes_between(from, t, |line| line.read + line.written)),
+            moved_bytes_from_servers: moved.map(|t| self.bytes_between(from, t, |line| line.read)),
         })
     }
 
@@ -94,8 +95,7 @@ impl Run {
     }
 
     /// Up to the first look after `to`: what belongs to the last answer is in it.
-    fn bytes_between(&self, from: u64, to: u64) -> u64 {
-        let sum = |line: &crate::raw::Traffic| line.read + line.written;
+    fn bytes_between(&self, from: u64, to: u64, sum: fn(&Traffic) -> u64) -> u64 {
         let before = self.traffic.iter().rev().find(|line| line.t_ns <= from).map_or(0, sum);
         let after = self.traffic.iter().find(|line| line.t_ns >= to).or(self.traffic.last()).map_or(0, sum);
         after.saturating_sub(before)

@@ -396,6 +396,7 @@ fn what_several_servers_did_is_taken_from_their_own_words_and_what_subscribers_g
         moved: 1,
         moved_ms: Some(3_500),
         moved_bytes: Some(450),
+        moved_bytes_from_servers: Some(200),
     };
     assert_eq!(*servers, expected, "five requests of before went elsewhere");
 }
