@@ -102,8 +102,8 @@ pub(crate) fn test(filter: Option<&str>) -> Result<()> {
 }
 
 /// The rooms' doors for fuzzers are compiled with the lints, as the fuzz targets have them: without what tests have besides.
-const FUZZING: &str =
-    "edge-proxy/fuzzing,health-prober/fuzzing,tidegate-gossip/fuzzing,tidegate-peers/fuzzing,tidegate-xds/fuzzing";
+const FUZZING: &str = "edge-proxy/fuzzing,health-prober/fuzzing,replica-agent/fuzzing,\
+    tidegate-gossip/fuzzing,tidegate-peers/fuzzing,tidegate-xds/fuzzing";
 
 pub(crate) fn ci() -> Result<()> {
     setup::setup(false)?;

@@ -4,6 +4,8 @@
 //! each reply, before it is relayed. Refuses to look at statements.
 
 mod desk;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
 mod session;
 #[cfg(test)]
 mod tests;

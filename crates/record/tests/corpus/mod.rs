@@ -5,7 +5,7 @@ use tidegate_record::*;
 type Again = fn(&[u8]) -> Result<Vec<u8>, RecordError>;
 
 /// Read, and written again. New ones stand at the end: the corpus names them by their place.
-const DECODERS: [Again; 20] = [
+const DECODERS: [Again; 22] = [
     |data| decode_fleet(data).map(|value| encode_fleet(&value)),
     |data| decode_mask(data).map(|value| encode_mask(&value)),
     |data| decode_view(data).map(|value| encode_view(&value)),
@@ -26,6 +26,8 @@ const DECODERS: [Again; 20] = [
     |data| decode_row(data).map(|value| encode_row(&value)),
     |data| decode_driver(data).map(|value| encode_driver(&value)),
     |data| backup(data).map_err(|error| RecordError::Malformed(error.to_string())),
+    |data| decode_rollout(data).map(|value| encode_rollout(&value)),
+    |data| decode_database(data).map(|value| encode_database(&value)),
 ];
 
 fn backup(data: &[u8]) -> Result<Vec<u8>, BackupError> {
