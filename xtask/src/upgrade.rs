@@ -28,6 +28,10 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
     let commit = output("git", &["rev-parse", "--verify", "--quiet", &format!("{rev}^{{commit}}")])
         .with_context(|| format!("`{rev}` is no commit of this repository: name one with --from"))?;
     let commit = commit.trim();
+    if from.is_none() {
+        output("git", &["merge-base", "--is-ancestor", commit, "HEAD"])
+            .with_context(|| format!("`{rev}` does not come before this version: name a commit with --from"))?;
+    }
     println!(
         "the version before: {} ({why})",
         output("git", &["log", "-1", "--format=%h %ad %s", "--date=short", commit])?.trim()
@@ -62,14 +66,15 @@ fn older(commit: &str) -> Result<PathBuf> {
     built.map(|()| home)
 }
 
-/// Shares the target folder: what others wrote is built once for both versions. The programs are copied away before this version's
-/// are put in their place again.
+/// In a target folder of its own: cargo tells what is fresh by the times of files, and would take one version's rooms for the other's.
 fn build(source: &Path, home: &Path) -> Result<()> {
     let manifest = source.join("Cargo.toml").display().to_string();
-    let target = root().join("target");
-    let shared = target.display().to_string();
-    let all = [&["build", "--manifest-path", &manifest], ALL, &["--bins"]].concat();
-    run_with("cargo", &all, &[("CARGO_TARGET_DIR", shared.as_str())])?;
+    let target = root().join("target/upgrade/target");
+    // Only what every version has: today's features are not all known there.
+    let mut all =
+        vec!["build", "--locked", "--manifest-path", &manifest, "--workspace", "--features", "xds-server/etcd"];
+    all.extend(PROGRAMS.iter().flat_map(|name| ["--bin", name]));
+    run_with("cargo", &all, &[("CARGO_TARGET_DIR", &target.display().to_string())])?;
     fs::create_dir_all(home)?;
     for name in PROGRAMS {
         let part = home.join(format!("{name}.part"));
