@@ -11,5 +11,5 @@ spec:
     - { at: 240s..250s, lasts: 40s, what: lies, of: aws/eu-central-1, share: 100 % }
     - { at: 440s..450s, lasts: 40s, what: lies, of: azure, share: 60 % }
   # Where six requests in ten fail at a whole provider, edges eject its endpoints and hardly send there: they say too little for more than
-  # gray, and it is left in steps.
+  # gray, and it is left in steps. That misses the target of 15 s (docs/detection.md); 25 s only keeps it from getting worse.
   expect: { falseVerdicts: 0, falseFindings: 0, lighterWithin: 10s, movedWithin: 25s }

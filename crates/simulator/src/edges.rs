@@ -6,11 +6,11 @@
 
 use crate::faults;
 use crate::units::{MILLI, Nanos, SECOND, Share};
-use crate::world::{Next, World};
+use crate::world::World;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Input, LoadIn, PlaceLoad};
+use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadIn, PlaceLoad};
 use tidegate_domain::{ClassSplit, EndpointIx, Fleet, GroupIx, Millis, Plan, RegionIx, ServiceIx, Serving};
 
 /// Edges of each client group.
@@ -157,16 +157,16 @@ impl World {
             }
             let alone = (!apart).then_some((0, life));
             let Some((server, stream)) = (if several { self.reports_to(i) } else { alone }) else { continue };
-            let (name, server) = (edge.name.clone(), first + server);
+            let name = edge.name.clone();
             if edge.stream != stream {
                 edge.stream = stream;
                 let opened = LoadIn::Opened { edge: name.clone(), stream };
-                self.send(WAY, server, Next::Fed(Box::new(Input::Load(opened))));
+                self.tell_load(server, opened);
             }
             let group = fleet.groups[edge.group.at()].name.to_string();
             let endpoints = EndpointLoads { revision: fleet.revision, rows: std::mem::take(&mut edge.rows) };
             let reported = LoadIn::Reported { edge: name, group, stream, classes, endpoints };
-            self.send(WAY, server, Next::Fed(Box::new(Input::Load(reported))));
+            self.tell_load(server, reported);
         }
         self.edges.all = edges;
         if !apart {

@@ -25,6 +25,8 @@ const CONNECT: Nanos = SECOND;
 const SILENT: Range<Nanos> = 2 * SECOND..4 * SECOND;
 /// Where another server has news that does not come here, subscribers leave within so long.
 const LEAVING: Nanos = SECOND / 2;
+/// Servers ask each other ten times a second for what their edges said.
+const PASSED_ON: Nanos = 100 * MILLI;
 /// Between two rounds over all servers, at first; it doubles, with as much again by chance.
 const PAUSE: Nanos = 100 * MILLI;
 const PAUSE_MAX: Nanos = 2 * SECOND;
@@ -197,6 +199,19 @@ impl World {
         server != other && answers && !self.network.is_lost(from, self.places[other])
     }
 
+    /// What an edge says of its load comes to its server, and from there to all that hear this one.
+    pub(crate) fn tell_load(&mut self, server: usize, load: LoadIn) {
+        let first = self.server_at();
+        for other in 0..self.servers.len() {
+            if self.hears(other, server) {
+                let named = format!("{server}/{}", self.life(first + server)).into();
+                let input = Input::LoadElsewhere { server: named, at: self.mono(first + other), load: load.clone() };
+                self.send(WAY + PASSED_ON, first + other, Next::Fed(Box::new(input)));
+            }
+        }
+        self.send(WAY, first + server, Next::Fed(Box::new(Input::Load(load))));
+    }
+
     /// Servers ask each other what they serve, and tell their subscribers accordingly.
     pub(crate) fn compare(&mut self) {
         for server in 0..self.servers.len() {
@@ -285,7 +300,7 @@ impl World {
         let pause = (PAUSE << of.rounds.min(5)).min(PAUSE_MAX) + drawn;
         let wait = if of.served {
             (of.failed, of.rounds) = (0, 0);
-            (PAUSE + drawn) / 4
+            drawn * 3
         } else {
             of.failed += 1;
             let round = of.failed.is_multiple_of(of.order.len());
@@ -296,7 +311,7 @@ impl World {
         self.reach(wait, edge, News::Try);
         if stood {
             let gone = LoadIn::Gone { edge: edges::name(&self.fleet, edge), stream };
-            self.send(WAY, self.server_at() + server, Next::Fed(Box::new(Input::Load(gone))));
+            self.tell_load(server, gone);
             self.tell(server);
         }
     }

@@ -73,6 +73,10 @@ fn every_scenario_holds_over_its_seeds() {
 const FOUND: &[(&str, u64)] = &[
     // On its way back a class put 66 % on one provider, where 60 % are allowed.
     ("follows", 7),
+    // A living member was called down.
+    ("mesh-10", 509),
+    // The edges that saw a place fail were subscribed to a server that did not drive.
+    ("examples/bad-night", 1),
 ];
 
 #[test]
