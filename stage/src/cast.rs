@@ -165,6 +165,7 @@ impl Cast {
         let mut fleet = fleet_dir::at_home(shipped.fleet, &topology, &loads);
         if options.hasty {
             fleet_dir::hasten(&mut fleet);
+            fleet_dir::concentrate(&mut fleet, &topology);
         }
         let secrets = programs::secrets(&paths)?;
         let apis: Vec<_> = topology.servers.iter().map(|s| s.api).collect();

@@ -12,8 +12,8 @@ const SERVER_AND_PROVIDER: u64 = 20;
 const LEFT_OUT: u64 = 10;
 /// By when a place that ails begins to lose its weight.
 const FALLS_MS: i64 = 10_000;
-/// What the cloud of the driving server must carry before it dies, in basis points of all requests.
-const DEAD_SHARE: u64 = 6_000;
+/// What the cloud of the driving server must carry before it dies, in basis points of all requests. The bench asks for more.
+const DEAD_SHARE: u64 = 5_000;
 /// GETs that may fail because of it, in thousandths.
 const AILING_GET: u64 = 1;
 
@@ -228,7 +228,7 @@ mod tests {
             assert_eq!(count(with(None)), 1, "{name}");
             assert_eq!(count(with(Some(Servers { takeover_ms: None, ..servers.clone() }))), 1, "{name}");
             let outage = usize::from(name == DEAD_CLOUD);
-            assert_eq!(count(with(Some(Servers { dead_share_bps: 5_900, ..servers.clone() }))), outage, "{name}");
+            assert_eq!(count(with(Some(Servers { dead_share_bps: 4_900, ..servers.clone() }))), outage, "{name}");
             let changed = with(Some(Servers { changed_resources: 1, ..servers.clone() }));
             for m in [Measures { failed_get: 1, ..good.clone() }, Measures { failed_in_flight: 1, ..good }, changed] {
                 assert_eq!(count(m), 1 - outage, "{name}");

@@ -67,10 +67,6 @@ pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<St
             service.listener.address = envoy.address.ip().to_string();
         }
     }
-    // The cloud that dies with a server is to carry 60 % of all requests or more. Under the example's cap of 60 % a class it cannot.
-    if topology.servers.len() > 1 {
-        fleet.classes.iter_mut().for_each(|class| class.provider_share_max = Bps::clamped(8_000));
-    }
     fleet.rules.min_residency = Millis(20_000);
     fleet
 }
@@ -79,6 +75,14 @@ pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<St
 pub(crate) fn hasten(fleet: &mut Fleet) {
     fleet.rules.min_residency = Millis(1_000);
     fleet.rules.settle = Millis(1_000);
+}
+
+/// Where a server can die with its cloud, lets one provider carry 80 % of a class: under the example's cap none has 60 % of all requests.
+/// The way back then takes a step more, which a demo has no time for.
+pub(crate) fn concentrate(fleet: &mut Fleet, topology: &Topology) {
+    if topology.servers.len() > 1 {
+        fleet.classes.iter_mut().for_each(|class| class.provider_share_max = Bps::clamped(8_000));
+    }
 }
 
 /// Makes `region` cost nothing.

@@ -83,7 +83,7 @@ fn rows_of(rows: &[StoryRow], moves: &[StoryRow]) -> Vec<BenchRow> {
         most(DEAD_CLOUD, "takeover_ms", "ms", &dead, takeover),
         most(DEAD_CLOUD, "fault_to_verdict_ms", "ms", &dead, |m| m.fault_to_verdict_ms),
         most(DEAD_CLOUD, "failed", "requests", &dead, failed),
-        share("dead_share", &dead, |m| (m.servers.as_ref().map_or(0, |s| s.dead_share_bps), 10_000)),
+        share("spared_share", &dead, |m| (10_000 - m.servers.as_ref().map_or(0, |s| s.dead_share_bps), 10_000)),
         share("failed_share", &dead, |m| (m.failed_10s, m.requests_10s)),
         share("failed_get_share", &dead, |m| (m.failed_get_10s, m.get_10s)),
         most(DEAD_DRIVER, "takeover_ms", "ms", &killed, takeover),
