@@ -1,5 +1,6 @@
 //! Clients of a real database behind a real Envoy and a real edge, each at another of two servers.
 
+use crate::trial::CELLS;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ impl Proxied {
 
 /// Plays a story, and looks afterwards whether every row is there that was acknowledged through a proxy.
 async fn played(story: impl AsyncFnOnce(&mut Proxied) -> Result<()>) -> Result<()> {
+    let _turn = CELLS.acquire().await?;
     let ground = Ground::on_loopback()?;
     if !Cell::is_possible() || find_envoy(&ground).is_none() {
         return left_out("it takes PostgreSQL, etcd and Envoy: `cargo xtask setup` brings them");
