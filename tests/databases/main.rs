@@ -4,6 +4,7 @@ mod failover;
 mod gate;
 mod guard;
 mod operations;
+mod patroni;
 mod refusals;
 mod routes;
 mod trial;

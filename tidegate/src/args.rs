@@ -196,6 +196,9 @@ pub(crate) enum Verb {
     /// Writes a bootstrap for an edge.
     #[command(subcommand)]
     Bootstrap(BootstrapVerb),
+    /// Databases that Patroni runs.
+    #[command(subcommand)]
+    Patroni(crate::patroni::PatroniVerb),
     /// Certificates for people without a PKI of their own.
     #[command(subcommand)]
     Pki(PkiVerb),

@@ -41,7 +41,8 @@ enum Asked {
 
 impl Client {
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
-        let token = global.token_file.as_deref().map(read_token).transpose()?;
+        let read = |file| read_secret(file, "token file", "--token-file or TIDEGATE_TOKEN_FILE");
+        let token = global.token_file.as_deref().map(read).transpose()?;
         // A redirect would take the token along.
         let http = reqwest::Client::builder().redirect(Policy::none());
         let mut http = http.connect_timeout(Duration::from_secs(3)).no_proxy();
@@ -225,15 +226,15 @@ fn onward<'a>(servers: &'a [String], follower: &str, driver: &'a str) -> Result<
     Ok(way)
 }
 
-fn read_token(path: &Path) -> Result<String, Failure> {
+/// The text of a file that only its owner may read. Errors call it `what`, and say that `flag` names it.
+pub(crate) fn read_secret(path: &Path, what: &str, flag: &str) -> Result<String, Failure> {
     let shown = path.display();
-    let meta = std::fs::metadata(path).map_err(|e| {
-        Failure::usage(format!("token file {shown}: {e}"), "name it with --token-file or TIDEGATE_TOKEN_FILE")
-    })?;
+    let meta = std::fs::metadata(path)
+        .map_err(|e| Failure::usage(format!("{what} {shown}: {e}"), format!("name it with {flag}")))?;
     if meta.permissions().mode() & 0o077 != 0 {
-        return Err(Failure::usage(format!("token file {shown} can be read by others"), format!("chmod 600 {shown}")));
+        return Err(Failure::usage(format!("{what} {shown} can be read by others"), format!("chmod 600 {shown}")));
     }
-    let text = std::fs::read_to_string(path).map_err(|e| Failure::usage(format!("token file {shown}: {e}"), ""))?;
+    let text = std::fs::read_to_string(path).map_err(|e| Failure::usage(format!("{what} {shown}: {e}"), ""))?;
     Ok(text.trim().to_owned())
 }
 

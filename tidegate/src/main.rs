@@ -11,6 +11,7 @@ mod diff;
 mod explain;
 mod failure;
 mod history;
+mod patroni;
 mod pki;
 mod plan;
 mod policy;
@@ -111,6 +112,7 @@ fn not_watched(verb: &Verb) -> Option<&'static str> {
         Verb::Events { follow: true, .. } => Some("leave -w out: --follow stays by itself"),
         Verb::Store(StoreVerb::Backup { .. }) => Some("leave -w out: each backup wants a file of its own"),
         Verb::Store(StoreVerb::Verify { .. }) => Some("leave -w out: a backup does not change"),
+        Verb::Patroni(_) => Some("leave -w out: it waits by itself until writes are served"),
         Verb::Pki(_) => Some("leave -w out: certificates are made once"),
         Verb::Replay { .. } | Verb::Config(ConfigVerb::Schema) | Verb::Bootstrap(_) | Verb::Completions { .. } => {
             Some("leave -w out")
@@ -155,6 +157,7 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Config(verb) => config::config(client, out, verb).await,
         Verb::Policy(verb) => policy::policy(out, verb),
         Verb::Bootstrap(args::BootstrapVerb::Envoy(wish)) => bootstrap::envoy(wish, &cli.global).await,
+        Verb::Patroni(verb) => patroni::patroni(&cli.global, verb).await,
         Verb::Pki(verb) => pki::pki(out, verb),
         Verb::Check { wait } => reads::check(&client()?, out, *wait).await,
         Verb::Version => reads::version(&client()?, out).await,

@@ -71,6 +71,18 @@ impl Node {
         self.process.iter().for_each(|process| process.signal(signal));
     }
 
+    /// Changes its configuration file, and has Patroni read it again soon.
+    ///
+    /// # Errors
+    /// When the file cannot be read or written.
+    pub fn reconfigure(&self, change: impl FnOnce(&mut Value)) -> Result<()> {
+        let mut config = serde_json::from_slice(&std::fs::read(self.config_file())?)?;
+        change(&mut config);
+        std::fs::write(self.config_file(), config.to_string())?;
+        self.signal(Signal::SIGHUP);
+        Ok(())
+    }
+
     /// Kills Patroni and PostgreSQL.
     pub async fn kill_machine(&mut self) {
         self.signal(Signal::SIGKILL);

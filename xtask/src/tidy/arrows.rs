@@ -63,6 +63,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("tidegate-api", &[]),
     ("tidegate-paging", &["tidegate-api", "tidegate-controller", "tidegate-identity"]),
+    ("tidegate-patroni", &[]),
     ("tidegate-identity", &[]),
     ("tidegate-simulator", &["*"]),
     (
@@ -90,6 +91,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "tidegate-api",
             "tidegate-config",
             "tidegate-kernel",
+            "tidegate-patroni",
             "tidegate-policy",
             "tidegate-translate",
             "tidegate-record",
