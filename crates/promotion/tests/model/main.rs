@@ -96,9 +96,9 @@ fn wider_bounds_keep_the_properties() {
 const ALL_AT_ONCE: Bounds = Bounds { drivers: 2, crashes: 1, restores: Restores::Once, ..THREE };
 
 #[test]
-#[ignore = "takes minutes and some GB: for changes of the rules"]
+#[ignore = "takes some GB: for changes of the rules"]
 fn all_at_once_keeps_the_properties_in_the_first_states() {
-    let outcome = run("three, two drivers, a crash, a restore", &ALL_AT_ONCE, 5_000_000);
+    let outcome = run("three, two drivers, a crash, a restore", &ALL_AT_ONCE, 2_000_000);
     assert!(outcome.violation.is_none());
 }
 

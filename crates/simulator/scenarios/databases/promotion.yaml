@@ -74,7 +74,13 @@ spec:
         - { at: 12s..20s, lasts: 25s, what: idle, of: primary }
         # People
         # After a restore a member that is still empty cannot show that it never had a write: that takes a person.
-        - { when: fencing, at: 0s..6s, what: add, of: spare, then: [{ at: 2min, lasts: 3s, what: break-glass, of: store }] }
+        - when: fencing
+          at: 0s..6s
+          what: add
+          of: spare
+          then:
+            # A break-glass holds for one epoch: if its candidate fails, it takes another.
+            - { at: 2min, lasts: 3s, what: break-glass, of: store, then: [{ when: blocked, at: 1s, lasts: 3s, what: break-glass, of: store }] }
         - { when: fencing, at: 0s..6s, lasts: 5s..20s, what: remove, of: standby }
         - { at: 12s..30s, lasts: 20s..40s, what: forbid, of: standby }
         - { at: 12s..30s, lasts: 20s..40s, what: forbid, of: standbys }
@@ -100,7 +106,7 @@ spec:
             - { at: 1s..15s, what: restore, of: store }
             - { at: 25s, lasts: 5s, what: vouch, of: same }
             # Where writes wait for nobody, it may have been the only one that had them.
-            - { at: 40s, lasts: 5s, what: break-glass, of: store }
+            - { at: 40s, lasts: 5s, what: break-glass, of: store, then: [{ when: blocked, at: 1s, lasts: 3s, what: break-glass, of: store }] }
     # Seldom, because an hour is dear.
     - count: 1
       chance: 0.2 %
