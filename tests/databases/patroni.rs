@@ -37,6 +37,7 @@ async fn played(nodes: usize, story: impl AsyncFnOnce(&Ground, &mut Patroni, &Pa
     if !Patroni::is_possible() {
         return left_out("it takes Patroni, PostgreSQL and etcd: `cargo xtask setup` brings them");
     }
+    let _turn = crate::trial::CELLS.acquire().await?;
     let ground = Ground::on_loopback()?;
     let store = ground.etcd(1).await?;
     let mut old = Patroni::start(&ground, &store, "old", nodes, Mode::Asynchronous).await?;
