@@ -152,6 +152,11 @@ impl Folder {
     async fn recover(&self) -> io::Result<()> {
         let control = run(self.program("pg_controldata").arg(&self.data)).await?.stdout;
         if control.lines().any(|line| line.starts_with("Database cluster state:") && line.contains("shut down")) {
+            // `pg_rewind` 15 goes by the checkpoint's timeline, and misses one that a promotion began and did not finish.
+            let timeline = |key| control.lines().find_map(|line| line.strip_prefix(key)?.trim().parse::<u32>().ok());
+            if timeline("Min recovery ending loc's timeline:") > timeline("Latest checkpoint's TimeLineID:") {
+                return Err(Error::other("its newest timeline has no checkpoint"));
+            }
             return Ok(());
         }
         // A single user is no standby. What it writes is taken back with the rest.
