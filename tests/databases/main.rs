@@ -4,6 +4,7 @@ mod failover;
 mod gate;
 mod guard;
 mod operations;
+mod orders;
 mod patroni;
 mod refusals;
 mod routes;
