@@ -112,6 +112,9 @@ pub(crate) struct Run {
     /// PEM with certificate and key, mode 0600: clients of the doors speak TLS by it.
     #[arg(long, value_name = "FILE")]
     pub(crate) door_cert: Option<PathBuf>,
+    /// Let clients of other machines in where PostgreSQL asks for no password (`trust` in pg_hba.conf).
+    #[arg(long)]
+    pub(crate) insecure_trust: bool,
     /// Sessions at one time, over all doors.
     #[arg(long, default_value_t = 1000)]
     pub(crate) sessions_max: usize,

@@ -90,6 +90,7 @@ pub(crate) async fn serve(run: Run, until: impl Future<Output = ()>) -> anyhow::
         sessions_max: run.sessions_max,
         threads: run.gate_threads,
         own_roles: os_user.into_iter().chain([run.role]).collect(),
+        trusts_network: run.insecure_trust,
         tls,
     };
     let gate = Arc::new(Gate::new(settings, Arc::clone(&desk)));

@@ -35,8 +35,14 @@ impl Stand {
         let (mut agent, _) = Agent::start(set, stamp, agent::Postgres::Primary(stamp), clock::now());
         agent.lease = Some(Lease { stamp, until: clock::now() + Millis(600_000) });
         let desk = Arc::new(Desk::new(agent.clone()));
-        let set =
-            Settings { socket: postgres.socket(), sessions_max: 10, threads: 1, own_roles: Vec::new(), tls: None };
+        let set = Settings {
+            socket: postgres.socket(),
+            sessions_max: 10,
+            threads: 1,
+            own_roles: Vec::new(),
+            trusts_network: false,
+            tls: None,
+        };
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let port = listener.local_addr()?.port();
         let gate = Arc::new(Gate::new(set, Arc::clone(&desk)));
@@ -80,6 +86,33 @@ async fn statements_large_answers_and_cancels_pass_the_gate() -> Result<()> {
     let (write, cut) = tokio::join!(write, cut);
     cut?;
     assert_eq!(write.unwrap_err().code().context("a code")?.code(), "57P01");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_whose_wait_for_standbys_is_cancelled_is_no_success() -> Result<()> {
+    let Some(stand) = Stand::new().await? else { return Ok(()) };
+    let (client, watcher) = (stand.client().await?, stand.postgres.client().await?);
+    watcher.batch_execute("create table t (n int)").await?;
+    watcher.batch_execute("alter system set synchronous_standby_names = 'nobody'").await?;
+    // The checkpointer tells all others that they are to wait.
+    watcher.batch_execute("select pg_reload_conf(); checkpoint").await?;
+    let write = async {
+        for _ in 0..100_000 {
+            client.batch_execute("insert into t values (0)").await?;
+        }
+        Ok::<(), tokio_postgres::Error>(())
+    };
+    let cancel = async {
+        while watcher.query("select from pg_stat_activity where wait_event = 'SyncRep'", &[]).await?.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        client.cancel_token().cancel_query(NoTls).await
+    };
+    let both = async { tokio::join!(write, cancel) };
+    let (write, cancel) = tokio::time::timeout(tidegate_stage::databases::PATIENCE, both).await?;
+    cancel?;
+    assert_eq!(write.unwrap_err().code().context("a code")?.code(), "08007");
     Ok(())
 }
 

@@ -45,6 +45,8 @@ pub struct Settings {
     pub threads: usize,
     /// Roles that PostgreSQL lets in without a password because of who is at its socket: that is the gate.
     pub own_roles: Vec<String>,
+    /// Clients of other machines may come in without a password. To PostgreSQL all are `local`, whom it often trusts.
+    pub trusts_network: bool,
     /// With it TLS is spoken, and plain text is for this machine alone.
     pub tls: Option<Arc<ServerConfig>>,
 }

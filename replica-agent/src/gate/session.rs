@@ -51,6 +51,10 @@ impl Visit<'_> {
             let _ = timeout(FAREWELL, server.read_u8()).await;
             return Ok(());
         };
+        if !self.gate.settings.trusts_network && !self.from.ip().is_loopback() {
+            let asked = timeout(OPENING, challenge(&mut server, &mut client)).await;
+            asked.unwrap_or_else(|late| Err(Left::Gone(late.into())))?;
+        }
         self.gate.counts.admitted.fetch_add(1, Ordering::Relaxed);
         self.relay(session, client, server).await
     }
@@ -118,9 +122,12 @@ impl Visit<'_> {
         };
         if matches!(left, Err(Left::Cut)) {
             self.gate.counts.cut.fetch_add(1, Ordering::Relaxed);
-            if told.may_go_on() {
-                farewell(&mut client_in.unsplit(client_out), &self.gate.desk.sent_away()).await;
-            }
+        }
+        let mut client = client_in.unsplit(client_out);
+        match &left {
+            Err(Left::Cut) if told.may_go_on() => farewell(&mut client, &self.gate.desk.sent_away()).await,
+            Err(Left::Refused(why)) if told.may_go_on() => farewell(&mut client, why).await,
+            Ok(()) | Err(_) => {}
         }
         left
     }
@@ -160,7 +167,10 @@ impl Visit<'_> {
                 self.gate.counts.held_back.fetch_add(read as u64, Ordering::Relaxed);
                 return Err(Left::Cut);
             }
-            told.frames.take(&buffer[..read])?;
+            // What is refused is not told: a last word may follow what was.
+            let mut frames = told.frames;
+            frames.take(&buffer[..read])?;
+            told.frames = frames;
             told.is_writing = true;
             to.write_all(&buffer[..read]).await?;
             to.flush().await?;
@@ -180,6 +190,28 @@ impl Told {
     /// Whether another message may follow.
     fn may_go_on(&self) -> bool {
         !self.is_writing && self.frames.is_between()
+    }
+}
+
+/// Relays PostgreSQL's request for a password, or its refusal. Until then nothing of the client is forwarded: a statement that it sent
+/// along would run though its answer were held back.
+async fn challenge(server: &mut UnixStream, client: &mut Client) -> Result<(), Left> {
+    loop {
+        let (kind, length) = (server.read_u8().await?, server.read_u32().await?.to_be_bytes());
+        let mut message = [&[kind][..], &length].concat();
+        message.resize(5 + wire::rest_of(length)?, 0);
+        server.read_exact(&mut message[5..]).await?;
+        if message == wire::TRUSTED {
+            let refused =
+                Refused::new("28000", "PostgreSQL would let a client of another machine in without a password");
+            return Err(refuse(client, refused.hint("Say scram-sha-256 for `local` in pg_hba.conf.")).await);
+        }
+        client.write_all(&message).await?;
+        client.flush().await?;
+        // A word on the protocol's version may come first.
+        if matches!(kind, b'R' | b'E') {
+            return Ok(());
+        }
     }
 }
 
@@ -209,4 +241,32 @@ async fn farewell(client: &mut Client, refused: &Refused) {
     };
     // whoever has gone needs no words
     let _ = timeout(FAREWELL, words).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What a stranger hears where PostgreSQL begins so, and whether it may go on.
+    async fn heard(said: &[u8]) -> (Vec<u8>, bool) {
+        let door = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut stranger = TcpStream::connect(door.local_addr().unwrap()).await.unwrap();
+        let (mut server, mut postgres) = UnixStream::pair().unwrap();
+        postgres.write_all(said).await.unwrap();
+        stranger.shutdown().await.unwrap();
+        let goes_on = challenge(&mut server, &mut Either::Left(door.accept().await.unwrap().0)).await.is_ok();
+        let mut heard = Vec::new();
+        stranger.read_to_end(&mut heard).await.unwrap();
+        (heard, goes_on)
+    }
+
+    #[tokio::test]
+    async fn a_stranger_comes_in_by_a_password_alone() {
+        let (password, version) = (b"R\0\0\0\x08\0\0\0\x03", b"v\0\0\0\x0c\0\x03\0\0\0\0\0\0");
+        assert_eq!(heard(password).await, (password.to_vec(), true));
+        for said in [wire::TRUSTED, &[version, wire::TRUSTED].concat()] {
+            let (heard, goes_on) = heard(said).await;
+            assert!(!goes_on && String::from_utf8_lossy(&heard).contains("without a password"));
+        }
+    }
 }

@@ -48,7 +48,14 @@ impl Stand {
         let socket = folder.path().join("socket");
         let postgres = UnixListener::bind(&socket).unwrap();
         let desk = Arc::new(Desk::new(agent));
-        let set = Settings { socket, sessions_max: 2, threads: 1, own_roles: vec!["tidegate".to_owned()], tls: None };
+        let set = Settings {
+            socket,
+            sessions_max: 2,
+            threads: 1,
+            own_roles: vec!["tidegate".to_owned()],
+            trusts_network: false,
+            tls: None,
+        };
         let gate = Arc::new(Gate::new(set, Arc::clone(&desk)));
         let listener = StdListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();

@@ -207,6 +207,12 @@ fn is_true(value: &[u8]) -> Result<bool, Refused> {
         .hint("Valid values are: \"false\", 0, \"true\", 1, \"database\"."))
 }
 
+/// The field of a notice that names PostgreSQL's wait for standbys as its source, in any language (protocol, section 55.8).
+const WAIT_GIVEN_UP: &[u8] = b"\0RSyncRepWaitForLSN";
+
+/// AuthenticationOk: as a server's first message it says that no password was asked for.
+pub const TRUSTED: &[u8] = b"R\0\0\0\x08\0\0\0\0";
+
 /// Where in its messages a server's stream is: a type, a length that counts itself, and the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Frames {
@@ -215,16 +221,22 @@ pub struct Frames {
     have: usize,
     /// Bytes of the message that are to come.
     left: usize,
+    /// So many bytes of [`WAIT_GIVEN_UP`] were the last ones of a notice.
+    matched: usize,
 }
 
 impl Frames {
     /// Takes the next bytes of the stream.
     ///
     /// # Errors
-    /// [`Refused`] when they are no messages. Nothing more can be said of such a stream.
+    /// [`Refused`] when they are no messages, or tell of a commit whose wait for standbys was cancelled: PostgreSQL goes on to call
+    /// that a success. Nothing more of such a stream may be relayed.
     pub fn take(&mut self, mut bytes: &[u8]) -> Result<(), Refused> {
         while !bytes.is_empty() {
             let body = self.left.min(bytes.len());
+            if self.head[0] == b'N' {
+                self.notice(&bytes[..body])?;
+            }
             bytes = &bytes[body..];
             self.left -= body;
             let head = (5 - self.have).min(bytes.len());
@@ -236,7 +248,21 @@ impl Frames {
                 self.left = (u32::from_be_bytes(length) as usize)
                     .checked_sub(4)
                     .ok_or_else(|| malformed("a message is shorter than its own length"))?;
-                self.have = 0;
+                (self.have, self.matched) = (0, 0);
+            }
+        }
+        Ok(())
+    }
+
+    fn notice(&mut self, bytes: &[u8]) -> Result<(), Refused> {
+        for byte in bytes {
+            self.matched =
+                if WAIT_GIVEN_UP.get(self.matched) == Some(byte) { self.matched + 1 } else { usize::from(*byte == 0) };
+            if self.matched == WAIT_GIVEN_UP.len() {
+                return Err(Refused::new(
+                    "08007",
+                    "a commit's wait for standbys was cancelled: a failover may lose it",
+                ));
             }
         }
         Ok(())

@@ -196,7 +196,7 @@ impl Member {
         ]);
         // The load speaks plain text, which a door with a certificate takes from loopback alone.
         args.extend(if self.ground.can_cut() {
-            flags(&[("--standby-sslmode", &"disable")])
+            ["--standby-sslmode=disable", "--insecure-trust"].map(str::to_owned).to_vec()
         } else {
             flags(&[("--standby-sslmode", &"require"), ("--door-cert", &certificate.display())])
         });
