@@ -81,8 +81,9 @@ impl Tally {
 }
 
 /// Writes the report into the agent's folder, with the segments that it tells of. `rewind` is what a dry run of `pg_rewind` said,
-/// `heartbeat` the file of the agent's own table.
-pub(super) async fn report(folder: &Folder, rewind: &str, heartbeat: &str) -> io::Result<()> {
+/// `heartbeat` the file of the agent's own table. False, and no report, where it would not tell all: the log cannot be read, or goes on
+/// on a timeline of this member's own.
+pub(super) async fn report(folder: &Folder, rewind: &str, heartbeat: &str) -> io::Result<bool> {
     let fork = || {
         Some(Position {
             lsn: lsn(after(rewind, "diverged at WAL location")?)?,
@@ -99,6 +100,9 @@ pub(super) async fn report(folder: &Folder, rewind: &str, heartbeat: &str) -> io
     while let Some(line) = lines.next_segment().await? {
         tally.take(&String::from_utf8_lossy(&line), heartbeat.trim_start_matches("base"));
     }
+    if tally.end <= fork.lsn || has_later(&wal, fork.timeline)? {
+        return Ok(false);
+    }
     let kept = folder.state.join("diverged").join(format!("{:08X}-{:016X}", fork.timeline, fork.lsn.0));
     let (to, end, text) = (kept.clone(), tally.end, tally.text(&folder.name, fork));
     let keep = move || keep_segments(&wal, &to, fork, end).and_then(|()| write(&to.join("report.txt"), &text));
@@ -107,7 +111,13 @@ pub(super) async fn report(folder: &Folder, rewind: &str, heartbeat: &str) -> io
     })?;
     let (bytes, rows) = (end.beyond(fork.lsn), tally.all_rows());
     tracing::warn!(%fork, bytes, rows, kept = %kept.display(), "what this member alone wrote is taken back");
-    Ok(())
+    Ok(true)
+}
+
+/// Whether there is a segment of a timeline after this one.
+fn has_later(wal: &Path, timeline: u32) -> io::Result<bool> {
+    let (files, next) = (std::fs::read_dir(wal)?.collect::<io::Result<Vec<_>>>()?, format!("{:08X}", timeline + 1));
+    Ok(files.iter().map(std::fs::DirEntry::file_name).any(|name| name.len() == 24 && name > *next))
 }
 
 fn keep_segments(wal: &Path, to: &Path, fork: Position, end: Lsn) -> io::Result<()> {

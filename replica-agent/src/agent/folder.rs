@@ -18,6 +18,9 @@ const KEPT: &str = "1GB";
 /// Named where writes must wait and there is nobody to wait for yet. No standby is called so.
 const NOBODY: &str = "-";
 
+/// The history of a timeline that is skipped.
+const RESERVED: &str = "# never served\n";
+
 /// How standbys come to the primary.
 #[derive(Debug, Clone)]
 pub struct Login {
@@ -161,6 +164,26 @@ impl Folder {
         write(&own, &text).map(|()| true)
     }
 
+    /// Removes the empty histories beyond the newest real one, which a promotion that was broken off has left:
+    /// a standby would take the last of them for its goal, and find no way there.
+    pub(super) fn release_timelines(&self) -> io::Result<()> {
+        let mut all = Vec::new();
+        for file in fs::read_dir(self.data.join("pg_wal"))? {
+            let file = file?;
+            let name = file.file_name();
+            let number = name.to_str().and_then(|name| u32::from_str_radix(name.strip_suffix(".history")?, 16).ok());
+            all.extend(number.map(|number| (number, file.path())));
+        }
+        all.sort();
+        while let Some((_, path)) = all.pop() {
+            if fs::read(&path)? != RESERVED.as_bytes() {
+                break;
+            }
+            remove(&path)?;
+        }
+        Ok(())
+    }
+
     /// Has the next promotion begin the timeline with the number of its epoch, which no other member ever takes: PostgreSQL takes the one after
     /// the last of which it finds a history, so that it is given empty ones.
     ///
@@ -176,7 +199,7 @@ impl Folder {
         for timeline in now + 1..next {
             let file = self.data.join("pg_wal").join(format!("{timeline:08X}.history"));
             if !file.exists() {
-                write(&file, "# never served\n")?;
+                write(&file, RESERVED)?;
             }
         }
         Ok(())
@@ -232,5 +255,8 @@ mod tests {
         files.sort();
         assert_eq!(files, ["00000004.history", "00000005.history"]);
         assert!(folder.reserve_timelines(6, Epoch(6)).is_err());
+        fs::write(dir.path().join("pg_wal/00000003.history"), "1\t0/3000000\n").unwrap();
+        folder.release_timelines().unwrap();
+        assert_eq!(fs::read_dir(dir.path().join("pg_wal")).unwrap().count(), 1, "what was reserved in vain is gone");
     }
 }

@@ -93,6 +93,7 @@ impl Folder {
             Some(leader) if self.has_led() => self.rewind(leader).await?,
             Some(_) | None => self.is_whole()?,
         }
+        self.release_timelines()?;
         write(&self.data.join(STANDBY), "")
     }
 
@@ -141,7 +142,10 @@ impl Folder {
             }
         };
         if !words.contains("no rewind required") {
-            diverged::report(self, &words, heartbeat.trim()).await?;
+            if !diverged::report(self, &words, heartbeat.trim()).await? {
+                tracing::warn!("what this member alone wrote cannot be told from its log: all its data is kept");
+                return self.copy(leader).await;
+            }
             self.mark(Fate::Copy)?;
             run(&mut rewind()).await?;
         }
