@@ -47,7 +47,7 @@ pub(crate) async fn install(flags: Flags) -> anyhow::Result<()> {
             )
         };
     }
-    let sql = Sql { run, role, names: BTreeMap::new() };
+    let sql = Sql { run, role, names: BTreeMap::new(), quorum: 0 };
     sql.run_in(&dbname, &statements).await.map_err(|why| {
         anyhow!(
             "nothing was changed in {dbname} at {}: {why}; run this beside the primary, as PostgreSQL's user",

@@ -131,7 +131,7 @@ async fn start(run: &Run, me: Me, identity: Option<Arc<Identity>>) -> anyhow::Re
     let names = me.database.members.iter().map(|m| (m.name.to_string(), m.id)).collect();
     let parts = Parts {
         folder: Folder { data, bin, state: run.state_dir.clone(), name: run.which.member.clone(), login },
-        sql: Sql { run: run.owned.run.clone(), role: run.role.clone(), names },
+        sql: Sql { run: run.owned.run.clone(), role: run.role.clone(), names, quorum: me.database.quorum },
         seals: Seals::new(&run.state_dir),
         guard: run.owned.guard(),
         me: Arc::new(me),

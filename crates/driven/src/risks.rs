@@ -65,12 +65,20 @@ pub(crate) fn risks(database: &Database, picture: &Picture) -> Vec<String> {
     if picture.outlook.iter().all(|(_, against)| !against.is_empty()) {
         all.push("nobody could follow its primary".to_owned());
     }
+    if record.sync.quorum < database.quorum {
+        all.push(
+            "synchronous replication is not in force: look at the primary's synchronous_commit, and for ALTER SYSTEM"
+                .to_owned(),
+        );
+    }
     for (id, against) in &picture.outlook {
         let who = name(database, *id);
         let forbidden = against.iter().filter(|refusal| matches!(refusal, Refusal::Forbidden(_)));
         all.extend(forbidden.map(|why| format!("{who} {why}: take it from the members, and delete its copy")));
         if record.roster.leaving.both(record.roster.acknowledged).has(*id) {
             all.push(format!("{who} is silent and still counted: writes would end if the store went away"));
+        } else if let Some(why) = against.first().filter(|_| record.sync.quorum > 0 && record.sync.of.has(*id)) {
+            all.push(format!("{who} may hold acknowledged writes alone and {why}: a failover may be BLOCKED"));
         }
     }
     all

@@ -85,7 +85,8 @@ fn a_blocked_database_tells_every_reason_and_what_lifts_it() -> Result<()> {
     let record = picture.record.clone().map(|record| Record { phase: Phase::Steady, ..record });
     let picture = Picture { record, outlook: vec![(b, vec![unwell])], ..picture };
     assert_eq!(outage(&database()?, &picture), None);
-    assert_eq!(risks(&database()?, &picture), ["nobody could follow its primary"]);
+    let risks = risks(&database()?, &picture).join("; ");
+    assert!(risks.starts_with("nobody could follow its primary; synchronous replication is not in force"), "{risks}");
     Ok(())
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn line(database: &Database, picture: &Picture) -> api::DatabaseLine 
         lifted_by: obstacle.map(|why| lifted_by(database, why)).unwrap_or_default(),
         members: database.members.iter().map(|member| replica(member, picture)).collect(),
         serves,
-        writes_wait_for: database.quorum,
+        writes_wait_for: record.map_or(database.quorum, |record| record.sync.quorum.min(database.quorum)),
         outlook: if serves { refusals(database, &picture.outlook) } else { Vec::new() },
         routes: Vec::new(),
         timeline: Vec::new(),

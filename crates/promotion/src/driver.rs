@@ -140,6 +140,8 @@ impl Driver {
         let unanswered = self.unanswered.get(&member).copied().unwrap_or_default();
         let without = self.answer(member).filter(|answer| !answer.leased);
         let unleased = without.map_or(Millis(0), |a| a.asked.since(self.awake.max(renewed.unwrap_or_default())));
+        // The old primary holds every write. While its agent answers, a place that looks bad only puts it behind the others.
+        let place = if record.primary == Some(member) && place != Health::Healthy { Health::Degraded } else { place };
         verdict(place, Signs { serves, unanswered, silent, unleased })
     }
 
@@ -270,5 +272,10 @@ mod tests {
         assert_eq!(at(&mut driver, 19_000, false), Health::Healthy);
         driver.heard(primary, answer(Mono(0) + Millis(19_100)), None);
         assert_eq!(driver.health(&record, primary, Health::Down, Mono(0) + Millis(60_000)), Health::Healthy);
+        assert_eq!(
+            driver.health(&fencing(), primary, Health::Down, Mono(0) + Millis(60_000)),
+            Health::Degraded,
+            "it can still hand over"
+        );
     }
 }

@@ -61,9 +61,7 @@ impl Heart {
             return Ok(None);
         }
         let Some(now) = sql.beat(line, self.clock.read(clock::wall(), clock::now())).await? else { return Ok(None) };
-        // The first look says how far it is, and nothing of others.
-        let first = Senses { sample: Some(now.sample()), ..Senses::default() };
-        let senses = self.before.as_ref().map_or(first, |before| now.since(before));
+        let senses = self.before.as_ref().map_or_else(|| now.alone(), |before| now.since(before));
         self.before = Some(now);
         Ok(Some(senses))
     }

@@ -27,7 +27,8 @@ const STANDBYS: &str = "select pg_is_in_recovery()::text, pg_current_wal_flush_l
     pg_walfile_name(pg_current_wal_flush_lsn()), (select system_identifier::text from pg_control_system()), \
     current_setting('synchronous_standby_names'), \
     (select string_agg(format('%s %s %s', application_name, flush_lsn, sync_priority), ',') \
-        from pg_stat_replication where state = 'streaming' and flush_lsn is not null)";
+        from pg_stat_replication where state = 'streaming' and flush_lsn is not null), \
+    (select reset_val not in ('off', 'local') from pg_settings where name = 'synchronous_commit')";
 const REPLICA: &str = "select pg_last_wal_receive_lsn()::text, pg_last_wal_replay_lsn()::text, \
     (select system_identifier::text from pg_control_system()), \
     (select max(left(name, 8)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$') where pg_is_in_recovery()";
@@ -66,6 +67,8 @@ pub struct Sql {
     pub role: String,
     /// How each member calls itself.
     pub names: BTreeMap<String, MemberId>,
+    /// For how many standbys a write is meant to wait.
+    pub quorum: u8,
 }
 
 /// A connection, which ends when it is dropped.
@@ -82,11 +85,14 @@ pub(super) struct Reading {
     waits_for: Members,
     /// How far the standbys are that stream from it.
     standbys: [Option<Lsn>; 64],
+    /// `ALTER SYSTEM` goes before the agent's file, and `synchronous_commit` is the owner's.
+    overridden: bool,
 }
 
 impl Reading {
-    pub(super) fn sample(&self) -> Sample {
-        self.sample
+    /// What a first look says: how far it is, and nothing of others.
+    pub(super) fn alone(&self) -> Senses {
+        Senses { sample: Some(self.sample), overridden: self.overridden, ..Senses::default() }
     }
 
     /// What this and the look `before` it say together: the standbys hold now what the primary had written then, and so all that was
@@ -96,6 +102,7 @@ impl Reading {
         let has = |m: &u8| self.standbys[usize::from(*m)].is_some_and(|lsn| lsn >= written);
         Senses {
             sample: Some(self.sample),
+            overridden: before.overridden || self.overridden,
             waits_for: before.waits_for.and(self.waits_for),
             caught_up: (0..64).filter(has).map(MemberId).collect(),
         }
@@ -172,6 +179,8 @@ impl Sql {
             sample: Sample { position: Position { timeline, lsn }, system, taken: now },
             waits_for: self.members(text(4)?),
             standbys: [None; 64],
+            overridden: self.quorum > 0
+                && !(text(4)?.starts_with(&format!("ANY {} (", self.quorum)) && text(6)? == "t"),
         };
         for standby in row.get(5).unwrap_or_default().split(',') {
             let mut parts = standby.split(' ');
@@ -248,7 +257,7 @@ mod tests {
         let position = Position { timeline: 1, lsn: Lsn(lsn) };
         let mut standbys = [None; 64];
         standbys[1] = Some(Lsn(standby));
-        Reading { sample: Sample { position, system: 7, taken: Wall(0) }, waits_for, standbys }
+        Reading { sample: Sample { position, system: 7, taken: Wall(0) }, waits_for, standbys, overridden: false }
     }
 
     #[test]
@@ -265,7 +274,7 @@ mod tests {
         assert_eq!(lsn("1/65B8A90"), Some(Lsn(0x1_065B_8A90)));
         assert_eq!(lsn("x"), None);
         let names = BTreeMap::from([("pg-b".to_owned(), B)]);
-        let sql = Sql { run: PathBuf::new(), role: String::new(), names };
+        let sql = Sql { run: PathBuf::new(), role: String::new(), names, quorum: 1 };
         assert_eq!(sql.members(&super::super::folder::standby_names(1, &["pg-b", "else"])), Members::only(B));
         assert!(sql.members("ANY 1 (\"-\")").is_empty() && sql.members("").is_empty());
     }

@@ -81,6 +81,8 @@ pub struct Agent {
     pub roster: Roster,
     /// Whose confirmations it needs when the store is away: all who may follow it by the record, or by a claim under way.
     pub counts: Members,
+    /// Writes may have been acknowledged that too few standbys hold: it claims no synchronous mode.
+    pub unsynced: bool,
     /// When its newest claim was sent.
     pub claimed: Mono,
     /// The question under way.
@@ -105,6 +107,7 @@ impl Agent {
             hands_over: false,
             roster: Roster { members: me, acknowledged: me, leaving: Members::NONE },
             counts: me,
+            unsynced: false,
             claimed: Mono(0),
             round: None,
             alive: None,
@@ -190,6 +193,8 @@ impl Agent {
             // no writer comes in yet, and the guard sees that the agent lives
             out.push(Effect::Guard(now + times.lease));
         }
+        let held = senses.caught_up.both(self.waits_for()).len() >= u32::from(self.settings.sync.quorum);
+        self.unsynced = senses.overridden || (self.unsynced && !held);
         // Two claims of one moment could not be told apart by their answers.
         if self.claimed < now {
             let claim = self.claim(stamp, senses);
@@ -214,7 +219,8 @@ impl Agent {
         let before = if may_go { acknowledged.but(leaving) } else { acknowledged };
         let joined = senses.caught_up.both(members).but(leaving);
         let counts = before.and(joined).and(Members::only(self.settings.me));
-        let sync = SyncMode { quorum: self.settings.sync.quorum, of: self.standbys(counts) };
+        let quorum = if self.unsynced { 0 } else { self.settings.sync.quorum };
+        let sync = SyncMode { quorum, of: self.standbys(counts) };
         Claim { stamp, member: self.settings.me, counts, sync, sample: senses.sample }
     }
 

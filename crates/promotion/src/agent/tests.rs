@@ -39,7 +39,7 @@ fn primary() -> Agent {
     let mut agent = standby();
     agent.postgres = Postgres::Stopped;
     agent.handle(Event::Recorded(standing(5)), at(0));
-    let senses = Senses { caught_up: set(&[B, C]), waits_for: set(&[B, C]), sample: None };
+    let senses = Senses { caught_up: set(&[B, C]), waits_for: set(&[B, C]), sample: None, overridden: false };
     agent.handle(Event::Beat(senses), at(0));
     agent.handle(Event::Renewed { sent: at(0), standing: standing(5) }, at(10));
     assert!(agent.admit(Door::Writer, at(10)).is_ok());
@@ -47,7 +47,7 @@ fn primary() -> Agent {
 }
 fn beat(agent: &mut Agent, ms: u64) -> Vec<Effect> {
     let waits_for = agent.waits_for();
-    agent.handle(Event::Beat(Senses { caught_up: waits_for, waits_for, sample: None }), at(ms))
+    agent.handle(Event::Beat(Senses { caught_up: waits_for, waits_for, sample: None, overridden: false }), at(ms))
 }
 fn claims(effects: &[Effect]) -> Option<Members> {
     effects.iter().find_map(|e| if let Effect::Claim { claim, .. } = e { Some(claim.counts) } else { None })
@@ -67,6 +67,18 @@ fn a_lease_runs_from_before_it_was_asked_for() {
     assert_eq!(agent.admit(Door::Writer, at(LEASE.0)), Err(Closed::NoLease));
     assert_eq!(agent.deadline(at(10)), Some(at(LEASE.0)));
     assert_eq!(agent.handle(Event::Tick, at(LEASE.0)), [Effect::Cut, Effect::Stop]);
+}
+
+#[test]
+fn synchronous_mode_is_claimed_while_it_is_in_force() {
+    let mut agent = primary();
+    let mut quorum = |ms, overridden, caught_up| {
+        let effects = agent.handle(Event::Beat(Senses { overridden, caught_up, ..Senses::default() }), at(ms));
+        effects.iter().find_map(|e| if let Effect::Claim { claim, .. } = e { Some(claim.sync.quorum) } else { None })
+    };
+    assert_eq!(quorum(100, true, set(&[B])), Some(0));
+    assert_eq!(quorum(200, false, Members::NONE), Some(0), "what was written meanwhile is on no standby yet");
+    assert_eq!(quorum(300, false, set(&[B])), Some(1));
 }
 
 #[test]
@@ -217,7 +229,7 @@ fn who_joins_counts_from_the_claim_on() {
     let mut agent = primary();
     let two = Roster { acknowledged: set(&[ME, B]), ..all() };
     (agent.roster, agent.counts) = (two, two.acknowledged);
-    let senses = Senses { caught_up: set(&[B, C]), waits_for: set(&[B]), sample: None };
+    let senses = Senses { caught_up: set(&[B, C]), waits_for: set(&[B]), sample: None, overridden: false };
     let effects = agent.handle(Event::Beat(senses), at(500));
     assert_eq!(claims(&effects), Some(set(&[ME, B, C])));
     assert_eq!((agent.counts, agent.waits_for()), (set(&[ME, B, C]), set(&[B])), "the store may have it already");
@@ -236,7 +248,7 @@ fn who_leaves_goes_when_the_others_hold_everything() {
     agent.handle(Event::Renewed { sent: at(500), standing: Standing { roster: leaving, ..standing(5) } }, at(510));
     assert_eq!(agent.waits_for(), set(&[B]));
     let mut counts = |waits_for, caught_up, ms| {
-        claims(&agent.handle(Event::Beat(Senses { waits_for, caught_up, sample: None }), at(ms)))
+        claims(&agent.handle(Event::Beat(Senses { waits_for, caught_up, sample: None, overridden: false }), at(ms)))
     };
     assert_eq!(counts(set(&[B, C]), set(&[B]), 600), Some(set(&[ME, B, C])), "PostgreSQL still waits for it");
     assert_eq!(counts(set(&[B]), set(&[]), 700), Some(set(&[ME, B, C])), "B lacks something");

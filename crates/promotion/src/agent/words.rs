@@ -25,6 +25,8 @@ pub struct Senses {
     pub waits_for: Members,
     /// The standbys that stream from it and hold all that it had flushed when this was read.
     pub caught_up: Members,
+    /// Its settings in force let commits wait for fewer standbys than the database's file says.
+    pub overridden: bool,
 }
 
 /// What an agent reacts to.

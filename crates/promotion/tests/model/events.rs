@@ -557,6 +557,7 @@ fn senses(w: &World, n: usize) -> Senses {
     Senses {
         sample: Some(sample(node.timeline)),
         waits_for: node.waits_for,
+        overridden: false,
         caught_up: (0..NODES).filter(follows).map(id).collect(),
     }
 }
