@@ -555,6 +555,15 @@ fn a_lease_is_renewed_for_the_primary_of_this_epoch_alone() {
 }
 
 #[test]
+fn an_old_copy_or_another_database_gets_no_lease() {
+    let with = |system, lsn| {
+        let sample = Some(Sample { position: Position { timeline: 3, lsn: Lsn(lsn) }, system, taken: Wall(60_000) });
+        renew(&Case::new(Phase::Steady).record, Incarnation(1), &Claim { sample, ..claim(A, 5, &[A, B, C]) }).err()
+    };
+    assert_eq!([with(7, 1000), with(7, 999), with(8, 1000)], [None, Some(Denied::WentBack), Some(Denied::OtherSystem)]);
+}
+
+#[test]
 fn a_candidate_s_first_lease_makes_it_primary() {
     let mut record = Case::new(Phase::Promoting(B)).record;
     record.tried = set(&[C]);

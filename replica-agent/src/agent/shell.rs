@@ -17,6 +17,7 @@ use std::time::Duration;
 use tidegate_domain::{Members, Mono, Phase, Stamp, SyncMode};
 use tidegate_failover::wire::Order;
 use tidegate_failover::{Kept, KeptError, Ledger};
+use tidegate_kernel::promote::Denied;
 use tidegate_promotion::agent::{Agent, Call, Effect, Event, Postgres, Word};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -209,6 +210,9 @@ impl Shell {
                 if let Some(standing) = standing {
                     self.handle(Event::Renewed { sent, standing }).await;
                 }
+            }
+            Input::Claimed(_, Err(KeptError::Denied(why @ (Denied::OtherSystem | Denied::WentBack)))) => {
+                tracing::error!("this member gets no lease: {why}");
             }
             // the record says more than the refusal
             Input::Claimed(_, Err(KeptError::Denied(_) | KeptError::Overtaken)) => self.read(),

@@ -106,7 +106,8 @@ fn bound(q: &Question, m: &MemberFacts) -> Option<Loss> {
     // A restored record knows nothing of the primary's last days.
     let sample = q.record.primary.and(q.record.sample)?;
     let replica = replica(q, m).ok()?;
-    let (safe_until, last) = (held_until(&sample, &replica)?, alive(q, &sample) + q.times.lease);
+    let safe_until = held_until(&sample, &replica)?;
+    let last = alive(q, &sample).max(safe_until) + q.times.lease;
     let unrecorded = q.record.peak_rate.saturating_mul((last - sample.taken).0).div_ceil(1000);
     let bytes = sample.position.lsn.beyond(replica.position()?.lsn).saturating_add(unrecorded);
     Some(Loss::Bounded { safe_until, span: last - safe_until, bytes })

@@ -58,8 +58,10 @@ pub enum Denied {
     NotPrimary,
     /// It does not count itself, or standbys that it waits for.
     Miscounted(Members),
-    /// The candidate's data was exchanged for another database's after it was chosen.
+    /// Its data was exchanged for another database's.
     OtherSystem,
+    /// Its log ends before what it has recorded: it was started on an old copy, and its standbys hold more.
+    WentBack,
 }
 impl fmt::Display for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -67,6 +69,7 @@ impl fmt::Display for Denied {
             Self::Restored => f.write_str("the store was restored, and the record is of another life of it"),
             Self::Superseded(stamp) => write!(f, "epoch {} is in force", stamp.epoch),
             Self::NotPrimary => f.write_str("the record names another primary, or none yet"),
+            Self::WentBack => f.write_str("the log here ends before the recorded position: is this an old copy?"),
             Self::OtherSystem => f.write_str("the data here has another system identifier than the database"),
             Self::Miscounted(members) => write!(f, "the claim miscounts {members}"),
         }
@@ -102,13 +105,16 @@ pub fn renew(record: &Record, store: Incarnation, claim: &Claim) -> Result<Recor
     if !wrong.is_empty() {
         return Err(Denied::Miscounted(wrong));
     }
-    if first && claim.sample.zip(record.sample).is_some_and(|(has, wants)| has.system != wants.system) {
+    if claim.sample.zip(record.sample).is_some_and(|(has, wants)| has.system != wants.system) {
         return Err(Denied::OtherSystem);
     }
     let is_overtaken = |(said, kept): (Sample, Sample)| said.position < kept.position && said.taken < kept.taken;
     if !first && claim.sample.zip(record.sample).is_some_and(is_overtaken) {
         // A later claim was here before it, and the bound of a loss hangs on what that one said.
         return Ok(record.clone());
+    }
+    if !first && claim.sample.zip(record.sample).is_some_and(|(said, kept)| said.position < kept.position) {
+        return Err(Denied::WentBack);
     }
     // A primary learns the roster from its renewals alone. So a claim by an old roster is put right: refused, it would come again for ever.
     let mut next = record.clone();
