@@ -1,5 +1,6 @@
 //! What people order, by the real command: switchovers, a promotion by hand, and the epoch trigger.
 
+use crate::trial::{CELLS, MISSING};
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 use tidegate_stage::databases::{Cell, Ground, MACHINE, Plan, left_out, output};
@@ -71,8 +72,9 @@ async fn by_hand(cell: &mut Cell) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn people_move_the_primary_and_are_told_what_came_of_it() -> Result<()> {
     if !Cell::is_possible() {
-        return left_out("it takes PostgreSQL and etcd: `cargo xtask setup` brings them");
+        return left_out(MISSING);
     }
+    let _turn = CELLS.acquire().await?;
     let mut cell = Cell::start(Ground::on_loopback()?, &Plan { writes_wait_for: 0, ..Plan::default() }).await?;
     switchovers(&cell).await.with_context(|| cell.words())?;
     by_hand(&mut cell).await.with_context(|| cell.words())

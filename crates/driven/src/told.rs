@@ -117,7 +117,11 @@ fn runbook(refusal: &Refusal) -> &'static str {
 
 fn replica(member: &DatabaseMember, picture: &Picture) -> api::ReplicaLine {
     let (health, answer) = picture.members.get(&member.id).copied().unwrap_or_default();
-    let (record, runs) = (picture.record.as_ref(), answer.map(|answer| answer.runs));
+    let (record, heard_ms) = (picture.record.as_ref(), answer.map(|answer| awake().since(answer.heard).0));
+    // A lease of an epoch that is over is none: a dead primary must not be shown beside its successor.
+    let answer =
+        answer.filter(|answer| !answer.leased || record.is_none_or(|record| answer.seen.follows(record.stamp)));
+    let runs = answer.map(|answer| answer.runs);
     let sample = record.and_then(|record| record.sample);
     let (position, lag) = match runs {
         Some(Runs::Standby(replica)) => {
@@ -146,6 +150,6 @@ fn replica(member: &DatabaseMember, picture: &Picture) -> api::ReplicaLine {
         leased: answer.is_some_and(|answer| answer.leased),
         position: position.map(|position| position.to_string()),
         lag_ms: lag.map(|lag| lag.0),
-        heard_ms: answer.map(|answer| awake().since(answer.heard).0),
+        heard_ms,
     }
 }
