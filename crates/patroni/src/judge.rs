@@ -1,7 +1,7 @@
 //! What speaks against a promotion, from what both clusters say. No IO; what is unknown is refused.
 
 use crate::Request;
-use crate::rest::{Status, View};
+use crate::rest::{Listed, Status, View};
 use tidegate_domain::{LossBound, Millis, Wall};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -30,6 +30,9 @@ pub enum Refusal {
     /// This member of the primary cluster takes writes, and the other cluster is no standby.
     #[error("the cluster to promote is no standby cluster, and {0} takes writes: stop one of the two now")]
     TwoPrimaries(String),
+    /// The cluster that was named as primary is itself the standby of a third.
+    #[error("no fence: the primary cluster follows a third one, which may take writes; name that one with --primary")]
+    FollowsAnother,
     /// This member of the primary cluster may take writes.
     #[error("no fence: {0} cannot show that it takes no writes; stop it for good, then say --fenced")]
     Unfenced(String),
@@ -92,6 +95,13 @@ pub(crate) fn refusals(old: &View, new: &View, request: &Request) -> Vec<Refusal
     let foreign = |s: &&Status| s.lsn().is_some() && s.database_system_identifier != leader.database_system_identifier;
     all.extend(old.answers.iter().filter(foreign).map(|status| Refusal::OtherSystem(status.patroni.name.clone())));
     all.extend(fence(old, request));
+    let source = &old.setting("standby_cluster");
+    let is_source = |member: &Listed| {
+        let address = member.host.as_deref().zip(member.port);
+        address.is_some_and(|(host, port)| source["host"] == host && source["port"] == port)
+    };
+    // A run that was broken off has left it following the standby cluster.
+    all.extend((old.is_standby() && !new.listed.iter().any(is_source)).then_some(Refusal::FollowsAnother));
     if !new.is_standby() {
         all.extend(old.writer().map(|writer| Refusal::TwoPrimaries(writer.patroni.name.clone())));
     } else if !knows_the_end(old) {

@@ -46,6 +46,7 @@ fn no_word_of_a_person_lifts_these() {
     check(|_, new| new.listed[0].tags = Value::Null, &[Unplaced("b".into())]);
     check(|_, new| new.listed[0].tags["tidegate_region"] = json!("x/y"), &[Forbidden("b".into(), "x/y".into())]);
     check(|old, _| old.config = Some(("a".into(), json!({ "pause": true }))), &[Paused("primary")]);
+    check(|old, _| *old = standby("a", 900), &[Refusal::FollowsAnother]);
     check(|old, _| old.config = None, &[NoStore]);
     check(|old, _| old.answers[0].database_system_identifier = None, &[OtherSystem("a".into())]);
     check(|old, _| old.listed.extend(standby("c", 0).listed), &[Unasked("c".into())]);
