@@ -578,7 +578,7 @@ fn a_candidate_s_first_lease_makes_it_primary() {
 fn a_claim_that_was_overtaken_takes_nothing_back() {
     let record = Case::new(Phase::Steady).record;
     let sample = Some(Sample { position: Position { timeline: 3, lsn: Lsn(900) }, system: 7, taken: Wall(50_000) });
-    assert_eq!(renew(&record, Incarnation(1), &Claim { sample, ..claim(A, 5, &[A, B, C]) }), Ok(record));
+    assert_eq!(renew(&record, Incarnation(1), &Claim { sample, ..claim(A, 5, &[A, B, C]) }), Err(Denied::Overtaken));
 }
 
 #[test]

@@ -213,6 +213,14 @@ impl Shell {
             }
             Input::Claimed(_, Err(KeptError::Denied(why @ (Denied::OtherSystem | Denied::WentBack)))) => {
                 tracing::error!("this member gets no lease: {why}");
+                // Its heartbeats would soon carry it past the recorded position, on a log of its own.
+                let comes = matches!(self.machine.postgres, Postgres::Primary(_)) && self.machine.lease.is_none();
+                if why == Denied::WentBack && comes {
+                    if let Err(error) = self.parts.folder.mark(Fate::Copy) {
+                        tracing::error!("the disk does not take that this data is unfit: {error}");
+                    }
+                    self.stop();
+                }
             }
             // the record says more than the refusal
             Input::Claimed(_, Err(KeptError::Denied(_) | KeptError::Overtaken)) => self.read(),

@@ -62,6 +62,8 @@ pub enum Denied {
     OtherSystem,
     /// Its log ends before what it has recorded: it was started on an old copy, and its standbys hold more.
     WentBack,
+    /// A later claim was here before it, and has its own lease.
+    Overtaken,
 }
 impl fmt::Display for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -69,6 +71,7 @@ impl fmt::Display for Denied {
             Self::Restored => f.write_str("the store was restored, and the record is of another life of it"),
             Self::Superseded(stamp) => write!(f, "epoch {} is in force", stamp.epoch),
             Self::NotPrimary => f.write_str("the record names another primary, or none yet"),
+            Self::Overtaken => f.write_str("a later claim was recorded first"),
             Self::WentBack => f.write_str("the log here ends before the recorded position: is this an old copy?"),
             Self::OtherSystem => f.write_str("the data here has another system identifier than the database"),
             Self::Miscounted(members) => write!(f, "the claim miscounts {members}"),
@@ -110,8 +113,8 @@ pub fn renew(record: &Record, store: Incarnation, claim: &Claim) -> Result<Recor
     }
     let is_overtaken = |(said, kept): (Sample, Sample)| said.position < kept.position && said.taken < kept.taken;
     if !first && claim.sample.zip(record.sample).is_some_and(is_overtaken) {
-        // A later claim was here before it, and the bound of a loss hangs on what that one said.
-        return Ok(record.clone());
+        // The bound of a loss hangs on what the later one said. An old copy with a slow clock looks the same.
+        return Err(Denied::Overtaken);
     }
     if !first && claim.sample.zip(record.sample).is_some_and(|(said, kept)| said.position < kept.position) {
         return Err(Denied::WentBack);
