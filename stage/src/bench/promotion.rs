@@ -32,7 +32,7 @@ const OUTAGES: [(&str, Outage, u32); 5] = [
     ("postgres-killed", Outage::PostgresKilled, 7),
     ("switchover", Outage::Switchover, 4),
 ];
-/// Patroni has one run for so many of ours: each takes it three times as long.
+/// Where a lease is waited out Patroni has one run for so many of ours: each takes it three times as long.
 const PEER_EVERY: u32 = 7;
 const PEER: &str = "Patroni 4.1.5";
 const SECOND: Duration = Duration::from_secs(1);
@@ -108,7 +108,7 @@ impl Bench<'_> {
             let ms = rivals.outage(Side::Tidegate, outage, run).await?.context("no write was taken any more")?;
             self.timeline.always(&format!("{part} {} of {runs}: {ms} ms", run + 1));
             ours.push(ms as f64);
-            if run % PEER_EVERY == 0 {
+            if run % PEER_EVERY == 0 || matches!(outage, Outage::PostgresKilled | Outage::Switchover) {
                 let ms = rivals.outage(Side::Patroni, outage, run).await?;
                 let never = || format!("no commit within {PEER_PATIENCE:?}, which counts as its time");
                 self.timeline.always(&format!("{part}, {PEER}: {}", ms.map_or_else(never, |ms| format!("{ms} ms"))));

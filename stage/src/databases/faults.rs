@@ -110,7 +110,7 @@ impl Cell {
     /// # Errors
     /// When the restore fails.
     pub async fn restore_store(&mut self, backup: &Path) -> Result<()> {
-        ensure!(backup.is_file(), "{} is no file: `tidegate store backup` writes one", backup.display());
+        ensure!(backup.is_file(), "{} is no file: `tidegate store backup FILE` writes one", backup.display());
         let place = self.store.place(&format!("/restored-{}", crate::random_hex(4)));
         for server in &mut self.servers {
             server.kill().await;
