@@ -95,7 +95,7 @@ pub(crate) fn refusals(old: &View, new: &View, request: &Request) -> Vec<Refusal
     let foreign = |s: &&Status| s.lsn().is_some() && s.database_system_identifier != leader.database_system_identifier;
     all.extend(old.answers.iter().filter(foreign).map(|status| Refusal::OtherSystem(status.patroni.name.clone())));
     all.extend(fence(old, request));
-    let source = &old.setting("standby_cluster");
+    let source = old.setting("standby_cluster");
     let is_source = |member: &Listed| {
         let address = member.host.as_deref().zip(member.port);
         address.is_some_and(|(host, port)| source["host"] == host && source["port"] == port)
