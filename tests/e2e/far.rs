@@ -49,7 +49,8 @@ async fn nothing_is_accused_for_being_far_and_a_dead_provider_is_left() -> Resul
     }
     let _machine = alone().await;
     let dir = tempfile::tempdir()?;
-    let args = ["--links", MATRIX, "--loss", "1", "--story", "far-places"];
+    // Every packet passes one unoptimized thread. What is judged here are probes and gossip, not the load.
+    let args = ["--links", MATRIX, "--rate", "60", "--loss", "1", "--story", "far-places"];
     let (said, _) = played::demo(&args, dir.path(), LIMIT).await?;
     ensure!(said["network"] == "namespaces with late links", "{said:#}");
     let story = said["stories"].as_array().and_then(|s| s.first()).context("no story")?;

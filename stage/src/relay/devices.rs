@@ -5,13 +5,14 @@
 
 use super::queue::{Counts, Delays, Queue};
 use anyhow::Context;
-use futures::future::{join_all, pending};
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinSet;
 use tokio_tun::Tun;
 
 /// The largest packet: no device here has a larger MTU than 1,500.
@@ -47,7 +48,7 @@ impl Relay {
         let devices = {
             // A device is known to the reactor that stands when it is made.
             let _reactor = runtime.enter();
-            wires.iter().map(|w| device(&w.device)).collect::<anyhow::Result<Vec<Tun>>>()?
+            wires.iter().map(|w| device(&w.device).map(Arc::new)).collect::<anyhow::Result<Vec<_>>>()?
         };
         let (stop, stopped) = oneshot::channel();
         let shared = Arc::clone(&queue);
@@ -93,41 +94,40 @@ fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
 }
 
 /// Reads from every device and writes what is due, for ever.
-async fn carry(devices: &[Tun], queue: &Mutex<Queue>) {
-    let (start, came) = (Instant::now(), Notify::new());
-    let now = || u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
-    let readers = devices.iter().map(|device| read(device, queue, &came, &now));
-    let write = async {
+async fn carry(devices: &[Arc<Tun>], queue: &Arc<Mutex<Queue>>) {
+    let (start, came) = (Instant::now(), Arc::new(Notify::new()));
+    let now = move || u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
+    // A task each: within one, the first busy device would use up its turn, and the others would never be read.
+    let _readers: JoinSet<()> =
+        devices.iter().map(|device| read(Arc::clone(device), Arc::clone(queue), Arc::clone(&came), now)).collect();
+    loop {
         loop {
-            loop {
-                let next = lock(queue).due(now());
-                let Some((site, packet)) = next else { break };
-                // A device whose namespace has gone takes nothing: as if the packet were lost.
-                if let Some(device) = devices.get(site) {
-                    let _ = device.try_send(&packet);
-                }
-            }
-            let next = lock(queue).next_due();
-            let wait = async {
-                match next {
-                    Some(at) => tokio::time::sleep_until((start + Duration::from_nanos(at)).into()).await,
-                    None => pending().await,
-                }
-            };
-            tokio::select! {
-                () = wait => {}
-                () = came.notified() => {}
+            let next = lock(queue).due(now());
+            let Some((site, packet)) = next else { break };
+            // A device whose namespace has gone takes nothing: as if the packet were lost.
+            if let Some(device) = devices.get(site) {
+                let _ = device.try_send(&packet);
             }
         }
-    };
-    tokio::join!(join_all(readers), write);
+        let next = lock(queue).next_due();
+        let wait = async {
+            match next {
+                Some(at) => tokio::time::sleep_until((start + Duration::from_nanos(at)).into()).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = wait => {}
+            () = came.notified() => {}
+        }
+    }
 }
 
-async fn read(device: &Tun, queue: &Mutex<Queue>, came: &Notify, now: &impl Fn() -> u64) {
+async fn read(device: Arc<Tun>, queue: Arc<Mutex<Queue>>, came: Arc<Notify>, now: impl Fn() -> u64) {
     let mut packet = [0_u8; PACKET_MAX];
     loop {
         match device.recv(&mut packet).await {
-            Ok(length) => lock(queue).take(&packet[..length], now()),
+            Ok(length) => lock(&queue).take(&packet[..length], now()),
             // The device has gone with its namespace, or is not up yet: neither comes back by asking at once.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
