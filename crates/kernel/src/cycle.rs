@@ -7,10 +7,10 @@ use crate::explain;
 use crate::failback;
 use crate::follow;
 use crate::health::{self, Judgement};
+use crate::ledger::{self, Ledger};
 use crate::pace;
 use crate::place::{Case, Ground, Question};
 use crate::safety;
-use crate::weigh::{self, Ledger};
 use tidegate_domain::{
     CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, Ramp, RampPhase, Reason, State, WeightSnapshot,
 };
@@ -43,7 +43,7 @@ pub(crate) struct Work {
 
 impl Work {
     pub(crate) fn new(g: &Ground) -> Self {
-        let (before, fresh) = weigh::standing(g);
+        let (before, fresh) = ledger::standing(g);
         let n = g.splits();
         Self {
             now: before.clone(),
@@ -156,7 +156,7 @@ fn plan_once(q: Question) -> CycleOutput {
     safety::run(&ground, &mut work, before_down);
     pace_all(&mut ground, &mut work);
     work.round_down(&ground);
-    let plan = weigh::write(&ground, &work.before, &work.now, &work.vacated);
+    let plan = ledger::write(&ground, &work.before, &work.now, &work.vacated);
     let report = explain::report(&ground, &work, &plan);
     for (_, alarm) in explain::unknown_since(&ground) {
         work.wake_at(Some(alarm));

@@ -2,8 +2,8 @@
 
 use crate::cycle::Work;
 use crate::failback::is_displaced;
+use crate::ledger::quantum;
 use crate::place::{Case, Ground, Stand};
-use crate::weigh::quantum;
 use tidegate_domain::{
     Accused, Alarm, Blame, Bps, ClassSplit, Disposition, EndpointIx, Health, MilliRps, Mono, Move, MoveKind,
     PathFailure, PathFrom, Plan, Reason, RegionIx, RegionReport, Report, ServiceIx, Serving, SplitReport, Verdict,

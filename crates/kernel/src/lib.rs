@@ -21,12 +21,12 @@ mod drain;
 mod explain;
 mod failback;
 mod follow;
+mod ledger;
 mod pace;
 mod place;
 mod relocate;
 mod safety;
 mod unrest;
-mod weigh;
 
 pub use authorize::{Authorized, Refusal, authorize};
 pub use carry::carry_over;

@@ -6,9 +6,9 @@
 use crate::cycle::Work;
 use crate::failback::is_displaced;
 use crate::follow::follows;
+use crate::ledger::{Ledger, Pass, Receivers, pinned, target, thawed_target};
 use crate::place::{Case, Ground, Place, Stand};
 use crate::unrest::Unrest;
-use crate::weigh::{Ledger, Pass, Receivers, pinned, target, thawed_target};
 use tidegate_domain::{Millis, Mono, MoveKind, Reason, RegionIx, Switch, Wall};
 
 /// A step that stops short must move this much, in basis points: less is rounding, and would twitch.

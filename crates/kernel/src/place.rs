@@ -4,7 +4,7 @@
 //! preference. Refuses to weigh: no load is placed here. A cost never enters a feasibility test (I7).
 
 use crate::health::Judgement;
-use crate::weigh::Ledger;
+use crate::ledger::Ledger;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     Blame, ClassIx, EndpointIx, Fleet, GroupIx, Health, Jurisdiction, Mask, Millis, Mono, MoveKind, PathFrom, RegionIx,

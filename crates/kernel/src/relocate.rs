@@ -5,8 +5,8 @@
 //! way, which is then loose itself. Refuses to shed for the sake of an equal or lower class.
 
 use crate::cycle::Work;
+use crate::ledger::{Ledger, Pass, Receivers, pinned, quantum, receives};
 use crate::place::{Case, Ground, Load, Stand};
-use crate::weigh::{Ledger, Pass, Receivers, pinned, quantum, receives};
 use std::collections::BTreeSet;
 use tidegate_domain::{MoveKind, RegionIx, ServiceIx};
 

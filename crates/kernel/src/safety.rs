@@ -4,9 +4,9 @@
 //! doubt; never by share cap, residency or freeze. A returning place receives only what would else be refused.
 
 use crate::cycle::Work;
+use crate::ledger::{Pass, Receivers, Standing, lay_weights, quantum};
 use crate::place::{Case, Ground, Load, Stand};
 use crate::relocate;
-use crate::weigh::{Pass, Receivers, Standing, lay_weights, quantum};
 use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
 /// Runs the tier over every split.
