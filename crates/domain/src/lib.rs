@@ -6,11 +6,14 @@
 #![deny(missing_docs)]
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 
+pub mod books;
 pub mod choice;
 pub mod database;
+pub mod economics;
 pub mod fleet;
 pub mod ids;
 pub mod intent;
+pub mod market;
 pub mod mask;
 pub mod observation;
 pub mod obstacle;
@@ -21,12 +24,15 @@ pub mod state;
 pub mod time;
 pub mod units;
 pub mod verdict;
+pub mod weighed;
 
+pub use books::{Account, Books, Layout, Left, Spells, Spent, Tally, Totals, Trail};
 pub use choice::{Choice, Loss, Proof};
 pub use database::{
     Epoch, FencedBy, Incarnation, LossBound, Lsn, MemberId, Members, Phase, Position, Record, Roster, Sample, Stamp,
     SyncMode,
 };
+pub use economics::{Budget, CarbonMethod, Economics, GB, Pool, Tariff, Tier, Workload};
 pub use fleet::{
     Area, Check, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, Listener, Permitted,
     Provider, ProviderApi, Reference, Region, Route, Rules, Service, UserPath, Vantage,
@@ -36,6 +42,7 @@ pub use ids::{
     ServiceIx, VantageIx,
 };
 pub use intent::{ApiWord, Automation, Drain, Intents, Restore, Scope, Subject, Switch};
+pub use market::{Arrived, Fact, Figure, Quote, Reading, Signal, Unbelieved};
 pub use mask::{Mask, MoveKind, PolicyAnswer};
 pub use observation::{
     Cause, EndpointTraffic, LostMember, RttClass, TargetState, Traffic, VantageReport, VantageSelf, View,
@@ -51,3 +58,4 @@ pub use verdict::{
     Accused, ApiCause, ApiTrouble, Blame, CutOff, CutOffCause, Finding, Followed, Health, Outlier, Partition,
     PathFailure, PathFrom, Received, Slowness, SuspectedPath, Unheard, Verdict, Vote, VoteKind, user_path_sentence,
 };
+pub use weighed::{Basis, Evidence, Ruling, Sheet, SheetLine, Stay, Term, Terms, Weighed};

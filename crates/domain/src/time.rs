@@ -6,6 +6,10 @@ use std::ops::{Add, Sub};
 /// A length of time in whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Millis(pub u64);
+impl Millis {
+    /// Sixty minutes.
+    pub const HOUR: Self = Self(3_600_000);
+}
 impl fmt::Display for Millis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {

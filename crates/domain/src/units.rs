@@ -1,6 +1,8 @@
 //! Units: basis points, load, money. Integers only.
 
+use crate::time::Millis;
 use std::fmt;
+use std::ops::{Add, AddAssign, Sub};
 
 /// Basis points, 0 to 10,000.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -100,6 +102,73 @@ impl fmt::Display for MilliRps {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct PicoDollars(pub i128);
 
+impl PicoDollars {
+    /// Nothing.
+    pub const ZERO: Self = Self(0);
+    /// One dollar.
+    pub const DOLLAR: Self = Self(1_000_000_000_000);
+
+    /// This × `of` ÷ `whole`, rounded towards zero; nothing where `whole` is zero. Saturates.
+    #[must_use]
+    #[inline]
+    pub fn part(self, of: u64, whole: u64) -> Self {
+        match (self.0, of, whole) {
+            (0, _, _) | (_, 0, _) | (_, _, 0) => Self::ZERO,
+            _ if of == whole => self,
+            _ => Self(self.0.saturating_mul(i128::from(of)) / i128::from(whole)),
+        }
+    }
+    /// This share of it.
+    #[must_use]
+    #[inline]
+    pub fn share(self, share: Bps) -> Self {
+        self.part(u64::from(share.0), 10_000)
+    }
+    /// What so much an hour comes to in `span`.
+    #[must_use]
+    #[inline]
+    pub fn over(self, span: Millis) -> Self {
+        self.part(span.0, Millis::HOUR.0)
+    }
+}
+impl Add for PicoDollars {
+    type Output = Self;
+    #[inline]
+    fn add(self, rhs: Self) -> Self {
+        Self(self.0.saturating_add(rhs.0))
+    }
+}
+impl AddAssign for PicoDollars {
+    #[inline]
+    fn add_assign(&mut self, rhs: Self) {
+        *self = *self + rhs;
+    }
+}
+impl Sub for PicoDollars {
+    type Output = Self;
+    #[inline]
+    fn sub(self, rhs: Self) -> Self {
+        Self(self.0.saturating_sub(rhs.0))
+    }
+}
+impl std::iter::Sum for PicoDollars {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::ZERO, Add::add)
+    }
+}
+impl fmt::Display for PicoDollars {
+    /// To the cent, and below a dollar to the hundredth of one where that says more: `$184.32`, `$0.50`, `-$0.0421`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let fine = (self.0.unsigned_abs() + 50_000_000) / 100_000_000;
+        let sign = if self.0 < 0 && fine > 0 { "-" } else { "" };
+        if fine < 10_000 && !fine.is_multiple_of(100) {
+            return write!(f, "{sign}$0.{fine:04}");
+        }
+        let cents = (fine + 50) / 100;
+        write!(f, "{sign}${}.{:02}", cents / 100, cents % 100)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -124,6 +193,12 @@ mod tests {
     fn ties_go_to_the_lower_index() {
         let got: Vec<u16> = apportion(&[1, 1, 1]).iter().map(|b| b.get()).collect();
         assert_eq!(got, [3334, 3333, 3333]);
+    }
+    #[test]
+    fn money_prints_to_the_cent_and_small_money_finer() {
+        for (micro, text) in [(184_319_000, "$184.32"), (500_000, "$0.50"), (-42_100, "-$0.0421"), (-1, "$0.00")] {
+            assert_eq!(PicoDollars(micro * 1_000_000).to_string(), text);
+        }
     }
     #[test]
     fn shares_print_as_per_cent() {
