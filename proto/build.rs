@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("cargo:rerun-if-changed={file}");
     }
     let set = protox::compile(files, ["."])?;
-    tonic_prost_build::configure().compile_fds(set)?;
+    // Else every reason of a report would be as large as a ruling.
+    tonic_prost_build::configure().boxed(".tidegate.record.v1.Reason.kind.weighed").compile_fds(set)?;
     Ok(())
 }

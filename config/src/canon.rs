@@ -60,6 +60,7 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
         groups,
         rules,
         apis,
+        economics: _,
     } = fleet;
     out.list(providers, |o, Provider { name }| o.text(name.as_str()));
     out.list(areas, |o, Area { name, rings }| {

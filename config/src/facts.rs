@@ -15,6 +15,7 @@ pub(crate) type Keys = BTreeMap<String, String>;
 /// are named by what a connection sees, so that a derived name does not make two of one.
 pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     let Fleet {
+        economics: _,
         revision: _,
         providers,
         areas,

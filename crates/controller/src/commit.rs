@@ -161,7 +161,9 @@ impl Controller {
                 view.reports = self.reports.turned(&old.fleet, &new.fleet);
                 let mut demand = self.demand.clone();
                 demand.turn(&old.fleet, &new.fleet);
-                view.measured_demand = demand.measured();
+                let economy = self.economy.turned(&old.fleet, &new.fleet);
+                view.measured_demand = economy.with_demand(demand.measured(), now.wall);
+                view.weighed = economy.weighed;
                 // Its indexes are of the fleet before: measured anew within seconds.
                 view.traffic.clear();
                 view.endpoints.clear();

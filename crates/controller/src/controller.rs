@@ -3,6 +3,7 @@
 use crate::asks::{Asker, Waiting};
 use crate::commit::{Change, Hold, Pending};
 use crate::demand::Demand;
+use crate::economy::Economy;
 use crate::effect::{Denial, DenialKind, Effect};
 use crate::input::{Input, LoadIn, Loaded, Now};
 use crate::intents::{self, Override};
@@ -51,6 +52,8 @@ pub struct Controller {
     /// Shared with the picture for readers.
     pub(crate) loads: Arc<Loads>,
     pub(crate) demand: Demand,
+    /// Shared with the picture for readers.
+    pub(crate) economy: Arc<Economy>,
     /// What edges measured within the last seconds.
     pub(crate) window: Window,
     /// Whom this server's gossip hears.
@@ -113,6 +116,8 @@ impl Controller {
                     self.dirty |= self.reports.take(&live.fleet, report, now.mono) == Ok(true);
                 }
             }
+            Input::Readings(readings) => self.read(&readings, now),
+            Input::Books(kept) => self.reopen(&kept),
             Input::Load(load) => self.load_report(None, &load, now.mono),
             Input::LoadElsewhere { server, at, load } => self.load_report(Some(&server), &load, at.min(now.mono)),
             Input::Ask { ticket, by, reason, ask } => {
@@ -176,6 +181,7 @@ impl Controller {
                 self.window.learn(&self.state.blamed, now.mono);
             }
             self.play_part(now);
+            self.keep_books(now);
             self.advance(now);
             self.note_drains(now);
         }
@@ -192,7 +198,8 @@ impl Controller {
             None if !self.asks.is_empty() => self.cycled,
             None => self.beat(),
         };
-        Some(self.part_due().map_or(next, |part| part.min(next)))
+        let weighs = self.weighs_at().map(|at| at.max(self.cycled));
+        [Some(next), self.part_due(), weighs].into_iter().flatten().min()
     }
 
     /// What an edge of `server` said at `at`; none: one of this server.
@@ -317,7 +324,8 @@ impl Controller {
         let (traffic, endpoints) = self.window.traffic(now.mono);
         View {
             reports: self.reports.newest.clone(),
-            measured_demand: self.demand.measured(),
+            measured_demand: self.economy.with_demand(self.demand.measured(), now.wall),
+            weighed: self.economy.weighed.clone(),
             traffic,
             endpoints,
             lost_members: self
@@ -407,6 +415,7 @@ impl Controller {
             report: Arc::clone(&self.senses.report),
             reports: Arc::new(self.reports.newest.clone()),
             at_edges: Arc::clone(&self.senses.at_edges),
+            economy: Arc::clone(&self.economy),
             loads: Arc::clone(&self.loads),
             intents: Arc::new(self.intents.clone()),
             decision: self.last_decision.clone(),

@@ -3,10 +3,10 @@
 use crate::model::StoreState;
 use std::sync::Arc;
 use tidegate_domain::{
-    Cause, EndpointIx, Fleet, Millis, Mono, Name, Revision, RttClass, TargetState, VantageSelf, Wall,
+    Arrived, Cause, EndpointIx, Fleet, Millis, Mono, Name, Revision, RttClass, TargetState, VantageSelf, Wall,
 };
 use tidegate_policy::Bundle;
-use tidegate_record::{BlobHash, CommittedPlan, Decision, Driver, Link, NamedIntents, Rollout};
+use tidegate_record::{BlobHash, CommittedPlan, Decision, Driver, KeptBooks, Link, NamedIntents, Rollout};
 
 /// Both clocks, read once per input by the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -387,6 +387,10 @@ pub enum Input {
     Loaded(Box<Loaded>),
     /// A vantage report arrived.
     Report(ReportIn),
+    /// What feeds say. Prices count from the next weighing on, a notice of eviction at once.
+    Readings(Vec<Arrived>),
+    /// The books that this server kept before it was started; after `Loaded`.
+    Books(KeptBooks),
     /// An edge's load.
     Load(LoadIn),
     /// The load of an edge that is connected to another server.

@@ -10,6 +10,7 @@ mod changed;
 mod commit;
 mod controller;
 mod demand;
+mod economy;
 mod effect;
 pub mod history;
 mod input;
@@ -26,6 +27,7 @@ mod reload;
 mod reports;
 mod rollout;
 mod senses;
+mod solver;
 mod sorted;
 pub mod stages;
 mod stand;
@@ -38,6 +40,7 @@ mod what_if;
 mod window;
 
 pub use controller::Controller;
+pub use economy::Economy;
 pub use effect::{Answer, Denial, DenialKind, Detected, Effect, Told, Trial};
 pub use input::{
     Ask, Candidate, ClassLoad, EdgeHere, EndpointLoad, EndpointLoads, First, Head, Input, Led, LoadIn, Loaded, Now,
@@ -48,4 +51,4 @@ pub use loads::{Connected, DrainPhase, DrainProgress, Loads};
 pub use model::{AlarmLine, AtEdges, LastDecision, Model, StoreState};
 pub use reports::Unused;
 pub use term::{Claim, Identity};
-pub use what_if::WhatIf;
+pub use what_if::{Foreseen, Later, Repriced, WhatIf};

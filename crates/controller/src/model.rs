@@ -1,5 +1,6 @@
 //! What readers get: one immutable picture after every step, never the controller itself.
 
+use crate::economy::Economy;
 use crate::loads::{self, Connected, DrainProgress, Loads};
 use crate::reports::Unused;
 use std::collections::BTreeMap;
@@ -99,6 +100,8 @@ pub struct Model {
     pub at_edges: Arc<AtEdges>,
     /// What edges report of their load.
     pub loads: Arc<Loads>,
+    /// Prices, books and rulings.
+    pub economy: Arc<Economy>,
     /// Standing intents.
     pub intents: Arc<Intents>,
     /// The newest decision.

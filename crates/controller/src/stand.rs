@@ -10,7 +10,7 @@ use crate::model::LastDecision;
 use crate::names::Names;
 use crate::persist;
 use std::sync::Arc;
-use tidegate_domain::{ClassIx, Fleet, Plan, Ramp, RampPhase, State};
+use tidegate_domain::{ClassIx, Fleet, Pid, Plan, Ramp, RampPhase, State};
 use tidegate_record::{CommittedPlan, UnderWay};
 
 impl Controller {
@@ -80,6 +80,7 @@ impl Controller {
         if let Some(old) = old {
             self.senses.turn(&old.fleet, &new.fleet);
             self.demand.turn(&old.fleet, &new.fleet);
+            self.economy = Arc::new(self.economy.turned(&old.fleet, &new.fleet));
             self.window.turn(&old.fleet, &new.fleet);
         }
     }
@@ -95,6 +96,7 @@ fn joined(sensed: State, committed: CommittedPlan, then: Option<&Fleet>, fleet: 
         started: now.mono,
         stepped: now.mono,
         phase: RampPhase::Settling,
+        pid: Pid::default(),
     };
     let mut stood = State {
         plan: Some(committed.plan),

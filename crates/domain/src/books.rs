@@ -121,7 +121,7 @@ impl Totals {
     /// The certificate: what `paid` cannot pass, whatever the forecasts said (`docs/economics.md`).
     #[must_use]
     pub fn bound(&self) -> PicoDollars {
-        let reserve = self.move_max.part(4, 1) + self.tick_max;
+        let reserve = self.move_max.part(4, 1) + self.tick_max.part(3, 1);
         self.floor + (self.shadow - self.floor).part(3, 2) + reserve + self.allowance
     }
 }

@@ -1,5 +1,6 @@
 //! What exists and what is promised: the validated fleet. Built only by `config` (and by tests).
 
+use crate::economics::Economics;
 use crate::ids::{
     AreaIx, ClassIx, GroupIx, Jurisdiction, Name, ProviderIx, RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
@@ -35,6 +36,8 @@ pub struct Fleet {
     pub groups: Vec<ClientGroup>,
     /// Safety rules.
     pub rules: Rules,
+    /// Money and carbon; none: every class follows rings and `cost_per_million`.
+    pub economics: Option<Economics>,
 }
 
 impl Fleet {
@@ -42,6 +45,11 @@ impl Fleet {
     #[must_use]
     pub fn targets(&self) -> usize {
         self.endpoints.len() + self.apis.len()
+    }
+    /// Whether the full cost decides where the class goes.
+    #[must_use]
+    pub fn is_weighed(&self, class: ClassIx) -> bool {
+        self.economics.as_ref().is_some_and(|e| e.workload(class).is_some())
     }
     /// The provider of `region`.
     #[must_use]

@@ -51,7 +51,7 @@ pub use obstacle::{Obstacle, Refusal};
 pub use plan::{ClassSplit, Plan, Serving, Weight};
 pub use report::{Alarm, Disposition, Move, Reason, RegionReport, Report, SplitReport};
 pub use rollout::RolloutStage;
-pub use state::{CycleInput, CycleOutput, Displaced, EndpointHealth, Ramp, RampPhase, State, WeightSnapshot};
+pub use state::{CycleInput, CycleOutput, Displaced, EndpointHealth, Pid, Ramp, RampPhase, State, WeightSnapshot};
 pub use time::{Millis, Mono, Wall};
 pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
 pub use verdict::{

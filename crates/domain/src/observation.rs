@@ -90,6 +90,13 @@ impl fmt::Display for Cause {
 /// Round-trip time in powers of two of milliseconds: class n means below 2ⁿ ms; 15 is "not measured".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct RttClass(pub u8);
+impl RttClass {
+    /// The middle of the class; none: not measured.
+    #[must_use]
+    pub fn middle(self) -> Option<Millis> {
+        (self.0 < 15).then(|| Millis((3 << self.0) / 4))
+    }
+}
 
 /// What a vantage says of itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -261,6 +268,8 @@ pub struct View {
     pub lost_members: Vec<LostMember>,
     /// Receivers that the operator's or the data plane's word calls unfit for more load.
     pub held_receivers: Vec<RegionIx>,
+    /// What the last weighing said, and who is evicted.
+    pub weighed: crate::weighed::Weighed,
     /// What people want.
     pub intents: crate::intent::Intents,
     /// The clock of windows and expiry.

@@ -6,6 +6,7 @@ use crate::mask::MoveKind;
 use crate::time::Millis;
 use crate::units::{Bps, MilliRps};
 use crate::verdict::{Accused, Health, Slowness};
+use crate::weighed::Ruling;
 
 /// Why a place carries what it carries, or a move waits.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,6 +137,15 @@ pub enum Reason {
     NotWorthIt {
         /// The margin.
         margin: Bps,
+    },
+    /// What the full cost says: that the move pays, or by how much it does not.
+    Weighed(Box<Ruling>),
+    /// Machines there are under a notice of eviction.
+    Evicted {
+        /// So many endpoints of the service.
+        endpoints: u32,
+        /// Of so many.
+        of: u32,
     },
     /// The senses are doubted: too much went Down at once on too little agreement.
     Doubted,

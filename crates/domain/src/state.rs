@@ -40,6 +40,17 @@ pub struct Ramp {
     pub stepped: Mono,
     /// What it does now.
     pub phase: RampPhase,
+    /// What sizes its steps, where the class is weighed.
+    pub pid: Pid,
+}
+
+/// Memory of the controller that paces a ramp, in basis points of the split's demand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Pid {
+    /// The receivers' headroom at the last step.
+    pub error: u32,
+    /// Its sum over the steps that the share cap did not cut.
+    pub integral: u32,
 }
 
 /// Phase of a ramp.

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ApiTrouble, Blame, ClassIx, ClassSplit, CutOff, Displaced, EndpointIx, Fleet, Followed, GroupIx, Mono, Outlier,
-    Partition, PathFailure, PathFrom, Plan, ProviderIx, Ramp, Received, RegionIx, ServiceIx, Serving, State,
-    SuspectedPath, Unheard, VantageIx, Weight, WeightSnapshot, apportion,
+    Account, ApiTrouble, Blame, Books, ClassIx, ClassSplit, CutOff, Displaced, EndpointIx, Fleet, Followed, GroupIx,
+    Layout, Left, Mono, Outlier, Partition, PathFailure, PathFrom, Plan, ProviderIx, Ramp, Received, RegionIx,
+    ServiceIx, Serving, State, SuspectedPath, Trail, Unheard, VantageIx, Weight, WeightSnapshot, apportion,
 };
 
 struct Names {
@@ -111,6 +111,47 @@ pub fn carry_over(old: &Fleet, state: &State, new: &Fleet) -> State {
         received,
         followed,
     }
+}
+
+/// The same of the books of weighing. A layout with a region that is gone is forgotten, as is a class that is no longer weighed.
+#[must_use]
+pub fn carry_books(old: &Fleet, books: &Books, new: &Fleet) -> Books {
+    let names = Names::new(old, new);
+    let accounts = books.accounts.iter().filter_map(|a| account(&names, a));
+    let mut accounts: Vec<Account> = accounts.filter(|a| new.is_weighed(a.class)).collect();
+    accounts.sort_by_key(|a| (a.class, a.group));
+    Books {
+        spent: placed(|i| Some(found(&names.services, i)?.at()), &books.spent, new.services.len()),
+        spells: placed(|i| Some(found(&names.regions, i)?.at()), &books.spells, new.regions.len()),
+        pooled: books.pooled.clone(),
+        accounts,
+        ..*books
+    }
+}
+
+fn account(names: &Names, old: &Account) -> Option<Account> {
+    let region = |r: RegionIx| found(&names.regions, r.at());
+    let left = |l: &Left| Some(Left { region: region(l.region)?, ..*l });
+    let trail = |t: &Trail| Trail { left: t.left.iter().filter_map(left).collect(), ..*t };
+    let layout = |(was, l): (usize, &Layout)| {
+        let weights = l.weights.iter().map(|w| Some(Weight { region: region(w.region)?, ..*w }));
+        let mut weights = weights.collect::<Option<Vec<Weight>>>()?;
+        weights.sort();
+        Some((was, Layout { weights, trail: trail(&l.trail), ..*l }))
+    };
+    let mut kept: Vec<(usize, Layout)> = old.layouts.iter().enumerate().filter_map(layout).collect();
+    kept.sort_by(|a, b| a.1.weights.cmp(&b.1.weights));
+    let now = |was: usize| kept.iter().position(|k| k.0 == was);
+    let at = now(old.at)?;
+    Some(Account {
+        class: found(&names.classes, old.class.at())?,
+        group: old.group.map_or(Some(None), |g| found(&names.groups, g.at()).map(Some))?,
+        at,
+        shadow: now(old.shadow).unwrap_or(at),
+        layouts: kept.into_iter().map(|k| k.1).collect(),
+        trail: trail(&old.trail),
+        ..*old
+    })
 }
 
 /// Each of `old` where its name is now; what is new is as by default.

@@ -65,6 +65,16 @@ pub fn what_if(input: &CycleInput, lost: &[Accused]) -> Contingency {
     checked(lost, input, output)
 }
 
+/// A cycle of a future in which every verdict stays as `input.state` has it, but that `lost` are lost. Never to be acted on.
+#[must_use]
+pub fn suppose(input: &CycleInput, lost: &[Accused]) -> CycleOutput {
+    let CycleInput { fleet, mask, state, view, now } = input;
+    let mut judged = Judgement::remembered(state);
+    judged.endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
+    judged.regions.resize(fleet.regions.len(), Default::default());
+    decide(Question { fleet, mask, state, view, judged: &judged.without(fleet, lost, *now), now: *now })
+}
+
 fn contingency(fleet: &Arc<Fleet>, mask: &Arc<Mask>, well: &State, lost: &[Accused], now: Mono) -> Contingency {
     let (input, output) = under(fleet, mask, well.clone(), lost, now);
     checked(lost, &input, output)

@@ -12,7 +12,7 @@ use crate::pace;
 use crate::place::{Case, Ground, Question};
 use crate::safety;
 use tidegate_domain::{
-    CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, Ramp, RampPhase, Reason, State, WeightSnapshot,
+    CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, Pid, Ramp, RampPhase, Reason, State, WeightSnapshot,
 };
 
 /// What the tiers work on.
@@ -99,16 +99,16 @@ impl Work {
         self.waits[split].push(reason);
         self.wake_at(until);
     }
-    /// Notes a paced step; `more`: the ramp goes on.
-    pub(crate) fn stepped(&mut self, g: &Ground, split: usize, kind: MoveKind, more: bool) {
+    /// Notes a paced step; `more`: the ramp goes on, with this memory.
+    pub(crate) fn stepped(&mut self, g: &Ground, split: usize, kind: MoveKind, more: Option<Pid>) {
         self.steps[split] = Some(kind);
         let (class, group) = (g.class_of(split), g.group_of(split));
         // it may have waited at first in this very cycle
         self.ramps.retain(|r| (r.class, r.group) != (class, group));
-        if more {
+        if let Some(pid) = more {
             let running = g.q.state.ramps.iter().find(|r| r.class == class && r.group == group && r.kind == kind);
             let started = running.map_or(g.q.now, |r| r.started);
-            self.ramps.push(Ramp { class, group, kind, started, stepped: g.q.now, phase: RampPhase::Settling });
+            self.ramps.push(Ramp { class, group, kind, started, stepped: g.q.now, phase: RampPhase::Settling, pid });
         }
     }
     /// A ramp of this kind, if one runs, only waits and goes on: it is one move, however long something holds it.

@@ -138,32 +138,52 @@ fn carries(g: &Ground, split: usize, region: RegionIx) -> Vec<Reason> {
     reasons
 }
 
+/// What keeps every move from a place that is lawful.
+fn shut(g: &Ground, split: usize, region: RegionIx) -> Option<Reason> {
+    let place = g.place(split, region);
+    match place.stand {
+        Stand::Out | Stand::Held => return Some(unfit(g, split, region, Health::Down)),
+        Stand::Unsure => return Some(unfit(g, split, region, Health::Unknown)),
+        Stand::Slow => return Some(unfit(g, split, region, Health::Degraded)),
+        Stand::Cut => return Some(not_reached(g, split, region)),
+        Stand::Fit | Stand::Empty => {}
+    }
+    let kind = [MoveKind::Economic, MoveKind::Safety].into_iter().find(|kind| !g.may(split, region, *kind));
+    place.drain.map(|id| Reason::Drained { id }).or_else(|| kind.map(|kind| denied(g, split, region, kind)))
+}
+
+/// Why a place that takes no economic move does not.
+pub(crate) fn unwelcome(g: &Ground, split: usize, region: RegionIx) -> Reason {
+    let frozen = g.place(split, region).frozen.then(|| Reason::ApiTrouble { provider: g.q.fleet.provider_of(region) });
+    closed(g, split, region).or_else(|| shut(g, split, region)).or(frozen).unwrap_or(Reason::SafetyFirst)
+}
+
+/// Why no more fits there.
+pub(crate) fn full(g: &Ground, split: usize, region: RegionIx) -> Reason {
+    match g.place(split, region) {
+        place if place.evicted > 0 => Reason::Evicted { endpoints: place.evicted, of: place.total },
+        _ => Reason::Full { limit: MilliRps(limit(g, split, region)) },
+    }
+}
+
 /// Why a region that could carry does not.
 fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, far: u16) -> Reason {
     let place = g.place(split, region);
     let class = &g.q.fleet.classes[split / g.groups];
-    match place.stand {
-        Stand::Out | Stand::Held => return unfit(g, split, region, Health::Down),
-        Stand::Unsure => return unfit(g, split, region, Health::Unknown),
-        Stand::Slow => return unfit(g, split, region, Health::Degraded),
-        Stand::Cut => return not_reached(g, split, region),
-        Stand::Fit | Stand::Empty => {}
-    }
-    if let Some(id) = place.drain {
-        return Reason::Drained { id };
-    }
-    for kind in [MoveKind::Economic, MoveKind::Safety] {
-        if !g.may(split, region, kind) {
-            return denied(g, split, region, kind);
-        }
+    if let Some(reason) = shut(g, split, region) {
+        return reason;
     }
     if quantum(g, split) > 0 && work.now.room(g, split, region, 1) == 0 {
-        return Reason::Full { limit: MilliRps(limit(g, split, region)) };
+        return full(g, split, region);
     }
     if place.frozen {
         return Reason::ApiTrouble { provider: g.q.fleet.provider_of(region) };
     }
-    if let Some(reason) = work.waits[split].first().filter(|_| work.pending[region.at()]) {
+    let meant = |reason: &&Reason| match reason {
+        Reason::Weighed(ruling) => ruling.goal.is_empty() || ruling.goal.iter().any(|w| w.region == region),
+        _ => work.pending[region.at()],
+    };
+    if let Some(reason) = work.waits[split].first().filter(meant) {
         return reason.clone();
     }
     let ring = g.ring(g.group_of(split), region);
@@ -191,6 +211,9 @@ fn limit(g: &Ground, split: usize, region: RegionIx) -> u64 {
 fn unfit(g: &Ground, split: usize, region: RegionIx, health: Health) -> Reason {
     let f = g.q.fleet;
     let service = g.service_of(split);
+    if health == Health::Down && g.place(split, region).evicted > 0 && !g.region_is_down(region) {
+        return full(g, split, region);
+    }
     let blame = g.q.judged.blamed.iter().find(|b| (b.service, b.region) == (service, region));
     // What fails as a whole and is too large to be left at once is Degraded by the same word.
     let says = |b: &Blame| b.health == health || (b.health == Health::Down && health == Health::Degraded);
@@ -297,6 +320,9 @@ fn lost_because(
     if let Some(reason) = closed(g, split, loser) {
         return reason;
     }
+    if let Some(ruling) = g.ruling(split).filter(|_| kind == MoveKind::Economic) {
+        return Reason::Weighed(Box::new(ruling.clone()));
+    }
     let away = matches!(place.stand, Stand::Out | Stand::Cut) || place.drain.is_some();
     if let Some(to) = back.filter(|_| !away) {
         return Reason::Unfit { accused: Accused::Region(to), health: Health::Healthy };
@@ -307,7 +333,7 @@ fn lost_because(
         (MoveKind::Voluntary, _, Some(id)) => Reason::Drained { id },
         (MoveKind::Voluntary, Stand::Slow, None) => unfit(g, split, loser, Health::Degraded),
         (MoveKind::Safety, _, _) if lost == 0 => Reason::Chosen,
-        (MoveKind::Safety, _, _) => Reason::Full { limit: MilliRps(limit(g, split, loser)) },
+        (MoveKind::Safety, _, _) => full(g, split, loser),
         (MoveKind::Voluntary | MoveKind::Economic, _, _) => match g.ring(g.group_of(split), loser) {
             0 => Reason::Dearer,
             ring => Reason::FartherRing { ring },

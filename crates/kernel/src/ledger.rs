@@ -2,6 +2,7 @@
 //!
 //! Owns the arithmetic of shares, room and shedding. Refuses to decide when or why: the tiers call it.
 
+use crate::failback::is_displaced;
 use crate::pace::comes_back;
 use crate::place::{Case, Ground, Load, Place, Stand};
 use tidegate_domain::{Bps, ClassSplit, Health, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
@@ -9,7 +10,7 @@ use tidegate_domain::{Bps, ClassSplit, Health, MoveKind, Plan, RegionIx, Serving
 /// A shed class fills again only where it gains so much at once: below, it would twitch with every rounding.
 const WORTH_FILLING: u16 = 100;
 /// What a further region gets where the assertion asks for more regions than load alone fills.
-const FOOTHOLD: u16 = 500;
+pub(crate) const FOOTHOLD: u16 = 500;
 
 /// Basis points of each split's *demand* per region, and the part that nobody takes.
 #[derive(Debug, Clone)]
@@ -98,12 +99,32 @@ impl Ledger {
         if one == 0 {
             return want;
         }
-        let service = g.service_of(split);
-        let all = g.limit[region.at()].saturating_sub(self.load[region.at()]);
-        let own = g.service_limit(service, region);
-        let own = own.saturating_sub(self.service_load[service.at() * self.regions + region.at()]);
-        let room = all.min(own);
+        let room = self.free(g, split, region);
         if room >= one * Load::from(want) { want } else { (room / one) as u16 }
+    }
+    /// What the split's service may still put there.
+    pub(crate) fn free(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
+        let all = g.limit[region.at()].saturating_sub(self.load[region.at()]);
+        all.min(g.service_limit(g.service_of(split), region).saturating_sub(self.service_load(g, split, region)))
+    }
+    /// Spreads up to `want` over the nearest places without a notice of eviction, by the room of each; returns what was placed.
+    /// Evictions come in storms: if all fled to the cheapest place, they would fill the pool that is likely to go next.
+    pub(crate) fn scatter(&mut self, g: &Ground, split: usize, want: u16, pass: Pass) -> u16 {
+        let max = g.q.fleet.classes[split / g.groups].provider_share_max.get();
+        let may = |now: &Self, r: RegionIx| now.room(g, split, r, max.saturating_sub(now.provider_share(g, split, r)));
+        let open = || g.ranked(split).iter().copied().filter(|r| receives(g, split, *r, pass) && may(self, *r) > 0);
+        let ring = |r: RegionIx| g.ring(g.group_of(split), r);
+        let nearest = open().next().map(ring);
+        let calm: Vec<RegionIx> = open().filter(|r| Some(ring(*r)) == nearest && !g.evicting[r.at()]).collect();
+        let mut free: Load = calm.iter().map(|r| self.free(g, split, *r)).sum();
+        let mut left = want;
+        for region in calm {
+            let here = self.free(g, split, region);
+            let part = ((Load::from(left) * here / free.max(1)) as u16).min(may(self, region));
+            self.put(g, split, region, part);
+            (left, free) = (left - part, free - here);
+        }
+        want - left
     }
     /// How far a region is over what the split's service may keep there.
     pub(crate) fn over(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
@@ -120,7 +141,7 @@ impl Ledger {
         let fleet = g.q.fleet;
         let max = fleet.classes[split / g.groups].provider_share_max.get();
         let mut left = want;
-        for region in g.ranked(split) {
+        for region in g.filling(split, pass.kind) {
             if left == 0 {
                 break;
             }
@@ -437,11 +458,33 @@ pub(crate) fn thawed_target(g: &Ground, now: &Ledger) -> Ledger {
     target_for(g, now, Receivers::Thawed)
 }
 
+/// Whether a ruling sets the split's goal. It does not while a share is on its way back that needs no reason of money.
+pub(crate) fn is_ruled(g: &Ground, split: usize) -> bool {
+    let back = |r: &RegionIx| {
+        (g.place(split, *r).restored.is_some() && is_displaced(g, split, *r)) || comes_back(g, split, *r)
+    };
+    g.is_weighed(split) && (g.q.state.displaced.is_empty() || !g.ranked(split).iter().any(back))
+}
+
+/// A ruling is up to a tick old: what it would fill must still be fit to.
+fn is_open(g: &Ground, split: usize, now: &Ledger, goal: &[Weight]) -> bool {
+    let pass = Pass { kind: MoveKind::Economic, capped: true, to: Receivers::Fit };
+    let fit = |r: RegionIx| receives(g, split, r, pass) && g.place(split, r).evicted == 0;
+    goal.iter().all(|w| w.region.at() < g.regions && (w.share.get() <= now.get(split, w.region) || fit(w.region)))
+}
+
 fn target_for(g: &Ground, now: &Ledger, to: Receivers) -> Ledger {
     let stays = |place: &Place| pinned(&Place { frozen: place.frozen && to != Receivers::Thawed, ..*place });
     let mut goal = Ledger::empty(g);
     let open = || g.sequence.iter().copied();
     for split in open() {
+        if g.case[split] == Case::Open && is_ruled(g, split) {
+            match g.ruling(split).filter(|r| r.stay.is_none() && is_open(g, split, now, &r.goal)) {
+                Some(ruling) => ruling.goal.iter().for_each(|w| goal.put(g, split, w.region, w.share.get())),
+                None => g.ranked(split).iter().for_each(|r| goal.put(g, split, *r, now.get(split, *r))),
+            }
+            continue;
+        }
         for region in (0..g.regions).map(RegionIx::from) {
             if now.get(split, region) > 0 && (g.case[split] == Case::AllDown || stays(g.place(split, region))) {
                 goal.put(g, split, region, now.get(split, region));
@@ -449,7 +492,7 @@ fn target_for(g: &Ground, now: &Ledger, to: Receivers) -> Ledger {
         }
         goal.loose[split] = 10_000 - goal.row(split).iter().sum::<u16>();
     }
-    for split in open().filter(|s| g.case[*s] == Case::Open) {
+    for split in open().filter(|s| g.case[*s] == Case::Open && !is_ruled(g, *s)) {
         let pass = |capped| Pass { kind: MoveKind::Economic, capped, to };
         for capped in [true, false] {
             goal.loose[split] -= goal.fill(g, split, goal.loose[split], pass(capped));

@@ -11,6 +11,7 @@ pub mod health;
 pub mod lint;
 pub mod promote;
 pub mod trial;
+pub mod weigh;
 pub mod why;
 
 mod authorize;
@@ -23,14 +24,15 @@ mod failback;
 mod follow;
 mod ledger;
 mod pace;
+mod pid;
 mod place;
 mod relocate;
 mod safety;
 mod unrest;
 
 pub use authorize::{Authorized, Refusal, authorize};
-pub use carry::carry_over;
-pub use contingency::{Contingency, contingencies, gaps, single_losses, what_if};
+pub use carry::{carry_books, carry_over};
+pub use contingency::{Contingency, contingencies, gaps, single_losses, suppose, what_if};
 pub use cycle::cycle;
 pub use drain::{DrainPreview, DrainRefusal, DrainStep, drain_check};
 

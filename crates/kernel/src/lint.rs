@@ -34,6 +34,8 @@ pub enum Rule {
     ShareCap,
     /// I10: an economic move within minimum residency.
     Residency,
+    /// E1, E2, I13: an economic move of a weighed class without fresh evidence that is enough.
+    Evidence,
     /// I16: a paced move in a freeze window, or with its switch off.
     Frozen,
     /// I9: a paced move changes what a provider carries whose own API is in trouble.
@@ -170,14 +172,16 @@ impl<'a> Lint<'a> {
         for (i, e) in self.fleet.endpoints.iter().enumerate() {
             let site = &mut self.sites[e.service.at() * self.fleet.regions.len() + e.region.at()];
             let provider = self.fleet.regions[e.region.at()].provider;
-            let wide = s.regions.get(e.region.at()).is_some_and(|r| r.0 == Health::Down)
+            let evicted = self.input.view.weighed.is_evicted(i.into());
+            let wide = evicted
+                || s.regions.get(e.region.at()).is_some_and(|r| r.0 == Health::Down)
                 || s.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
             let own = s.endpoints.get(i).map_or(Health::Unknown, |h| h.health);
             site.total += 1;
             let left = own == Health::Degraded && self.plan.endpoints_out.binary_search(&i.into()).is_ok();
             let down = wide || own == Health::Down;
             site.down += u64::from(down || left);
-            site.answering += u64::from(down && s.endpoints.get(i).is_some_and(|h| h.well_since.is_some()));
+            site.answering += u64::from(down && !evicted && s.endpoints.get(i).is_some_and(|h| h.well_since.is_some()));
             site.unknown += u64::from(!wide && own == Health::Unknown);
             site.healthy += u64::from(!wide && own == Health::Healthy);
         }
@@ -402,7 +406,10 @@ impl<'a> Lint<'a> {
             let own = self.health.get(e.at()).map_or(Health::Unknown, |h| h.health);
             let stood = self.input.state.plan.as_ref().is_some_and(|p| p.endpoints_out.contains(e));
             let worse = own == Health::Degraded && self.alone.contains(e);
-            let caused = own == Health::Down || worse || (own == Health::Unknown && stood);
+            let caused = self.input.view.weighed.is_evicted(*e)
+                || own == Health::Down
+                || worse
+                || (own == Health::Unknown && stood);
             let sibling = |o: &&tidegate_domain::EndpointIx| {
                 let o = &self.fleet.endpoints[o.at()];
                 (o.service, o.region) == (endpoint.service, endpoint.region)

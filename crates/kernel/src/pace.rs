@@ -1,4 +1,4 @@
-//! The paced tiers: drains (voluntary) and the way to the static cost order (economic, failback included), step by step.
+//! The paced tiers: drains (voluntary) and the way to what is ruled or cheapest (economic, failback included), step by step.
 //!
 //! Owns pacing: share cap, settle time, minimum residency, freeze, the switches. Refuses to touch a split that the safety
 //! tier has just moved, and everything that safety rules forbid.
@@ -6,10 +6,11 @@
 use crate::cycle::Work;
 use crate::failback::is_displaced;
 use crate::follow::follows;
-use crate::ledger::{Ledger, Pass, Receivers, pinned, target, thawed_target};
+use crate::ledger::{Ledger, Pass, Receivers, is_ruled, pinned, target, thawed_target};
+use crate::pid;
 use crate::place::{Case, Ground, Place, Stand};
 use crate::unrest::Unrest;
-use tidegate_domain::{Millis, Mono, MoveKind, Reason, RegionIx, Switch, Wall};
+use tidegate_domain::{Millis, Mono, MoveKind, Pid, Ramp, Reason, RegionIx, Stay, Switch, Wall};
 
 /// A step that stops short must move this much, in basis points: less is rounding, and would twitch.
 const WORTH_STEPPING: u16 = 100;
@@ -65,7 +66,7 @@ fn frozen<'a>(g: &'a Ground) -> Option<(&'a str, Wall)> {
 }
 
 /// What holds every step that is not for safety.
-fn held(g: &Ground, split: usize) -> Option<(Reason, Option<Mono>)> {
+pub(crate) fn held(g: &Ground, split: usize) -> Option<(Reason, Option<Mono>)> {
     let (rules, view) = (&g.q.fleet.rules, g.q.view);
     if view.intents.ramps_paused {
         return Some((Reason::RampHeld, None));
@@ -172,7 +173,7 @@ fn leave(g: &Ground, work: &mut Work, split: usize, unrest: &Unrest, such: impl 
         work.wait(split, Reason::ShareCap { cap, left }, Some(g.q.now + left));
     }
     if placed > 0 {
-        work.stepped(g, split, MoveKind::Voluntary, all > placed);
+        work.stepped(g, split, MoveKind::Voluntary, (all > placed).then(Pid::default));
     }
 }
 
@@ -216,6 +217,11 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
     }
     let unsure = |r: &RegionIx| g.lawful(split, *r) && g.place(split, *r).stand == Stand::Unsure;
     let frozen = |r: &RegionIx| g.place(split, *r).frozen;
+    let ruled = is_ruled(g, split);
+    if ruled && gains.is_empty() && !work.has_stepped(split) {
+        let refused = g.ruling(split).filter(|r| r.stay.as_ref().is_some_and(|stay| *stay != Stay::Best));
+        return work.waits[split].extend(refused.map(|r| Reason::Weighed(Box::new(r.clone()))));
+    }
     if gains.is_empty() && !work.was_moved(split) && g.ranked(split).iter().any(|r| unsure(r) || frozen(r)) {
         // its goal is not known, as in the first moments after a restart, or may not be sought: that ends no ramp
         work.keep_ramp(g, split, MoveKind::Economic);
@@ -225,7 +231,10 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
         return;
     }
     let back = |r: &RegionIx| g.place(split, *r).restored.is_some() || comes_back(g, split, *r);
-    let asked: Vec<RegionIx> = gains.iter().copied().filter(back).collect();
+    let asked: Vec<RegionIx> = gains.iter().copied().filter(|r| !ruled && back(r)).collect();
+    if asked.is_empty() && !ruled && g.is_weighed(split) {
+        return;
+    }
     let (kind, gains) = if asked.is_empty() { (MoveKind::Economic, gains) } else { (MoveKind::Voluntary, asked) };
     // whatever holds it, a ramp goes on where it was
     work.keep_ramp(g, split, kind);
@@ -252,8 +261,22 @@ pub(crate) fn comes_back(g: &Ground, split: usize, region: RegionIx) -> bool {
 }
 
 pub(crate) fn is_ramping(g: &Ground, split: usize, kind: MoveKind) -> bool {
+    ramp(g, split, kind).is_some()
+}
+
+fn ramp<'a>(g: &Ground<'a>, split: usize, kind: MoveKind) -> Option<&'a Ramp> {
     let (class, group) = (g.class_of(split), g.group_of(split));
-    g.q.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (class, group, kind))
+    g.q.state.ramps.iter().find(|r| (r.class, r.group, r.kind) == (class, group, kind))
+}
+
+/// How much of what is `left` the next step moves.
+fn stride(g: &Ground, now: &Ledger, split: usize, kind: MoveKind, gains: &[RegionIx], left: u16) -> (u16, Pid) {
+    let cap = g.q.fleet.rules.share_cap.get();
+    if kind != MoveKind::Economic || !g.is_weighed(split) {
+        return (left.min(cap), Pid::default());
+    }
+    let headroom = gains.iter().fold(0, |sum, r| sum + now.room(g, split, *r, pid::HEADROOM_MAX - sum));
+    pid::step(ramp(g, split, kind).map(|r| r.pid).unwrap_or_default(), headroom, left, cap)
 }
 
 /// Moves at most the share cap from the worst places above their goal to the best below theirs.
@@ -265,7 +288,7 @@ fn step(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, kind: MoveKind
         false => now.get(split, r).saturating_sub(want[r.at()]),
     };
     let on_offer: u16 = (0..g.regions).map(|r| spare(&work.now, RegionIx::from(r))).sum();
-    let mut left = on_offer.min(g.q.fleet.rules.share_cap.get());
+    let (mut left, pid) = stride(g, &work.now, split, kind, gains, on_offer);
     let mut placed = 0;
     for region in gains {
         if !g.may(split, *region, kind) || g.q.view.held_receivers.contains(region) {
@@ -300,12 +323,12 @@ fn step(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, kind: MoveKind
             let (cap, left) = (g.q.fleet.rules.share_cap, g.q.fleet.rules.settle);
             work.wait(split, Reason::ShareCap { cap, left }, Some(g.q.now + left));
         }
-        work.stepped(g, split, kind, more);
+        work.stepped(g, split, kind, more.then_some(pid));
     }
 }
 
 /// What the switch for automation says of moves of this kind where it is off.
-fn paused(g: &Ground, kind: MoveKind) -> Option<(Reason, Option<Mono>)> {
+pub(crate) fn paused(g: &Ground, kind: MoveKind) -> Option<(Reason, Option<Mono>)> {
     let view = g.q.view;
     let automation = match kind {
         MoveKind::Safety => &view.intents.automation.safety,
@@ -343,7 +366,7 @@ fn economic_gate(
         return None;
     }
     let owed = |r: &RegionIx| g.returning[r.at()] || is_displaced(g, split, *r);
-    if !worth(g, split, row, want) && !gains.iter().any(owed) {
+    if !g.is_weighed(split) && !worth(g, split, row, want) && !gains.iter().any(owed) {
         return Some((Reason::NotWorthIt { margin: rules.economic_margin }, None));
     }
     let moved = g.q.state.moved.get(split / g.groups).copied().flatten()?;

@@ -8,7 +8,7 @@ use crate::ledger::Ledger;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     Blame, ClassIx, EndpointIx, Fleet, GroupIx, Health, Jurisdiction, Mask, Millis, Mono, MoveKind, PathFrom, RegionIx,
-    Scope, ServiceIx, State, View, Wall,
+    Ruling, Scope, ServiceIx, State, View, Wall,
 };
 
 /// Load in units of 10⁻⁸ milli-rps, so that demand × basis points × basis points stays exact.
@@ -53,6 +53,8 @@ pub(crate) struct Place {
     pub(crate) frozen: bool,
     /// Endpoints there that are Down, but answer again and only have to stay well for a time.
     pub(crate) answering: u32,
+    /// Endpoints there under a notice of eviction: they count as Down, whatever the probes see.
+    pub(crate) evicted: u32,
 }
 
 impl Place {
@@ -66,6 +68,7 @@ impl Place {
         serves_since: None,
         was_out: true,
         answering: 0,
+        evicted: 0,
         gray: false,
         frozen: false,
     };
@@ -124,6 +127,10 @@ pub(crate) struct Ground<'a> {
     pub(crate) demand: Vec<u64>,
     /// Per group: all regions that may hold endpoints, by ring, cost, index.
     pub(crate) order: Vec<Vec<RegionIx>>,
+    /// The same by ring and the prices of now; empty where nothing is weighed.
+    priced: Vec<Vec<RegionIx>>,
+    /// Per region: a machine there is under a notice of eviction.
+    pub(crate) evicting: Vec<bool>,
     /// Group × region.
     rings: Vec<u16>,
     /// Per region: capacity × safe utilisation.
@@ -177,6 +184,8 @@ impl<'a> Ground<'a> {
             cut_places: Vec::new(),
             demand: demand(f, q.view),
             order: Vec::new(),
+            priced: Vec::new(),
+            evicting: vec![false; regions],
             rings: Vec::new(),
             limit: f.regions.iter().map(|r| limit_of(r.capacity.0, r.safe_utilisation.get())).collect(),
             sequence: Vec::new(),
@@ -238,6 +247,21 @@ impl<'a> Ground<'a> {
     /// Regions in the split's order of preference.
     pub(crate) fn ranked(&self, split: usize) -> &[RegionIx] {
         &self.order[split % self.groups]
+    }
+    /// The order in which a move of this kind fills them: what must move goes where it is cheap now, if it is weighed.
+    pub(crate) fn filling(&self, split: usize, kind: MoveKind) -> &[RegionIx] {
+        let priced = self.priced.get(split % self.groups);
+        priced
+            .filter(|_| kind != MoveKind::Economic && self.is_weighed(split))
+            .map_or(self.ranked(split), |order| order)
+    }
+    pub(crate) fn is_weighed(&self, split: usize) -> bool {
+        self.q.fleet.is_weighed(self.class_of(split))
+    }
+    /// What money says of the split, while that is fresh.
+    pub(crate) fn ruling(&self, split: usize) -> Option<&'a Ruling> {
+        let view = self.q.view;
+        view.weighed.ruling(self.class_of(split), self.group_of(split)).filter(|r| r.until > view.wall)
     }
     /// Permitted by the configuration, whatever policy says.
     pub(crate) fn configured(&self, split: usize, region: RegionIx) -> bool {
@@ -326,6 +350,12 @@ impl<'a> Ground<'a> {
             order.sort_by_key(|r| {
                 (rings[g.at() * f.regions.len() + r.at()], f.regions[r.at()].cost_per_million, r.at())
             });
+            let cheapest = &self.q.view.weighed.cheapest;
+            if !cheapest.is_empty() {
+                let mut priced = order.clone();
+                priced.sort_by_key(|r| (self.ring(g, *r), cheapest.iter().position(|c| c == r)));
+                self.priced.push(priced);
+            }
             self.order.push(order);
         }
     }
@@ -343,6 +373,12 @@ impl<'a> Ground<'a> {
             let place = &mut self.places[at];
             let judged = self.q.judged.endpoints.get(i).copied().unwrap_or_default();
             place.total += 1;
+            if self.q.view.weighed.is_evicted(i.into()) {
+                place.evicted += 1;
+                place.was_out = false;
+                (self.evicting[e.region.at()], self.all_up) = (true, false);
+                continue;
+            }
             match if fallen[e.region.at()] { Health::Down } else { judged.health } {
                 Health::Healthy => seen[at][0] += 1,
                 Health::Degraded if self.q.judged.is_left_alone(i.into()) => {
@@ -363,6 +399,10 @@ impl<'a> Ground<'a> {
                 place.serves_since = place.serves_since.into_iter().chain([judged.since]).min();
             }
         }
+        self.lay_stands(seen, &climbing);
+    }
+
+    fn lay_stands(&mut self, seen: Vec<[u32; 4]>, climbing: &[bool]) {
         for (at, [healthy, degraded, unknown, alone]) in seen.into_iter().enumerate() {
             // Its siblings carry on without it, if there are any: one may still be on its way up.
             let degraded = if healthy + degraded + unknown == 0 { alone } else { degraded };
@@ -396,10 +436,10 @@ impl<'a> Ground<'a> {
         }
     }
 
-    /// The verdict on an endpoint, its region's and its provider's Down included.
+    /// The verdict on an endpoint, its region's and its provider's Down and its eviction included.
     pub(crate) fn health_of(&self, endpoint: EndpointIx) -> Health {
         let region = self.q.fleet.endpoints[endpoint.at()].region;
-        if self.region_is_down(region) {
+        if self.region_is_down(region) || self.q.view.weighed.is_evicted(endpoint) {
             return Health::Down;
         }
         self.q.judged.endpoints.get(endpoint.at()).map_or(Health::Unknown, |e| e.health)

@@ -158,6 +158,9 @@ fn refill(g: &Ground, work: &mut Work, split: usize, tail: &mut [usize], noise: 
     let pass = |capped, to| Pass { kind: MoveKind::Safety, capped, to };
     let row: Vec<u16> = work.now.row(split).to_vec();
     let mut left = loose;
+    if acute && g.evicting.iter().zip(work.before.row(split)).any(|(evicting, had)| *evicting && *had > 0) {
+        left -= work.now.scatter(g, split, left, pass(true, Receivers::Settled));
+    }
     for capped in [true, false] {
         left -= work.now.fill(g, split, left, pass(capped, Receivers::Settled));
     }

@@ -1,7 +1,9 @@
 //! Reasons, alarms and moves as sentences: one wording for the log, `explain` and the API. Owns words, decides nothing.
 
+mod money;
 mod next;
 
+pub use money::{ruling_sentence, shares_sentence};
 pub use next::would_change;
 
 use std::collections::BTreeSet;
@@ -61,6 +63,8 @@ pub fn sentence(reason: &Reason, fleet: &Fleet) -> String {
         Reason::AutomationPaused { kind } => format!("automation is paused for {} moves", kind.word()),
         Reason::RampHeld => "a person holds the ramps".to_owned(),
         Reason::NotWorthIt { margin } => format!("better, but not by the margin of {margin}"),
+        Reason::Weighed(ruling) => ruling_sentence(ruling, fleet),
+        Reason::Evicted { endpoints, of } => format!("{endpoints} of {of} endpoints there have a notice of eviction"),
         Reason::Doubted => "too much went down at once on too little agreement: held".to_owned(),
         Reason::AllDownHeld => {
             "everything permitted is down or only coming back: the weights from before stay".to_owned()

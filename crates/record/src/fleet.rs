@@ -30,6 +30,7 @@ impl Wire for Fleet {
             groups,
             rules,
             apis,
+            economics,
         } = self;
         w::Fleet {
             revision: revision.0.to_vec(),
@@ -44,6 +45,7 @@ impl Wire for Fleet {
             groups: all(groups),
             rules: Some(rules.to_wire()),
             apis: all(apis),
+            economics: economics.to_wire(),
         }
     }
     fn from_wire(msg: w::Fleet) -> Result<Self, RecordError> {
@@ -60,6 +62,7 @@ impl Wire for Fleet {
             groups,
             rules,
             apis,
+            economics,
         } = msg;
         let provider = |text: &String| Ok(Provider { name: name("fleet.providers", text)? });
         Ok(Self {
@@ -75,6 +78,7 @@ impl Wire for Fleet {
             groups: all_back(groups)?,
             rules: need("fleet.rules", rules)?,
             apis: all_back(apis)?,
+            economics: Wire::from_wire(economics)?,
         })
     }
 }

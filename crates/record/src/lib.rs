@@ -15,6 +15,7 @@ mod explained;
 mod fleet;
 mod input;
 mod journal;
+mod money;
 mod named;
 mod observed;
 mod planned;
@@ -38,6 +39,7 @@ pub use journal::{
     decode_committed_plan, decode_decision, decode_entry, encode_committed_plan, encode_decision, encode_entry,
     verify_chain, verify_chain_from,
 };
+pub use money::{KeptBooks, decode_kept_books, encode_kept_books};
 pub use named::{
     NamedApiWord, NamedDrain, NamedIntents, NamedRestore, Place, decode_named_intents, encode_named_intents,
 };

@@ -5,8 +5,8 @@ use crate::scalars::{bps, bps_out, health, health_out, kind, kind_out, phase, ph
 use tidegate_domain::{
     ApiCause, ApiTrouble, Blame, ClassIx, ClassSplit, CutOff, CutOffCause, CycleInput, CycleOutput, Displaced,
     EndpointHealth, EndpointIx, Followed, GroupIx, Health, Millis, Mono, Outlier, Partition, PathFailure, PathFrom,
-    Plan, ProviderIx, Ramp, Received, RegionIx, ServiceIx, Serving, Slowness, State, SuspectedPath, Unheard, VantageIx,
-    Verdict, Vote, Weight, WeightSnapshot,
+    Pid, Plan, ProviderIx, Ramp, Received, RegionIx, ServiceIx, Serving, Slowness, State, SuspectedPath, Unheard,
+    VantageIx, Verdict, Vote, Weight, WeightSnapshot,
 };
 use tidegate_proto::record as w;
 
@@ -496,7 +496,7 @@ impl Wire for WeightSnapshot {
 impl Wire for Ramp {
     type Msg = w::Ramp;
     fn to_wire(&self) -> w::Ramp {
-        let Self { class, group, kind, started, stepped, phase } = self;
+        let Self { class, group, kind, started, stepped, phase, pid: Pid { error, integral } } = self;
         w::Ramp {
             class: class.0,
             group: u32::from(group.0),
@@ -504,10 +504,12 @@ impl Wire for Ramp {
             started: started.0,
             stepped: stepped.0,
             phase: phase_out(*phase),
+            error: *error,
+            integral: *integral,
         }
     }
     fn from_wire(msg: w::Ramp) -> Result<Self, RecordError> {
-        let w::Ramp { class, group, kind: of, started, stepped, phase: now } = msg;
+        let w::Ramp { class, group, kind: of, started, stepped, phase: now, error, integral } = msg;
         Ok(Self {
             class: ClassIx(class),
             group: GroupIx(narrow("ramp.group", group)?),
@@ -515,6 +517,7 @@ impl Wire for Ramp {
             started: Mono(started),
             stepped: Mono(stepped),
             phase: phase("ramp.phase", now)?,
+            pid: Pid { error, integral },
         })
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::codec::{RecordError, Wire, bad, hash, missing};
 use tidegate_domain::{
-    Accused, Bps, EndpointIx, Health, Jurisdiction, MoveKind, Name, PicoDollars, ProviderIx, RampPhase, RegionIx,
-    RegionName, Revision, RolloutStage, VoteKind,
+    Accused, Basis, Bps, CarbonMethod, EndpointIx, Health, Jurisdiction, MoveKind, Name, PicoDollars, ProviderIx,
+    RampPhase, RegionIx, RegionName, Revision, RolloutStage, VoteKind,
 };
 use tidegate_proto::record as w;
 
@@ -53,6 +53,8 @@ numbers! {
     vote_out, vote, VoteKind, VoteKind {
         Up, Slow, Down, Unseen, Stale, CutOff, SelfDoubt, OtherRevision, UserPath
     };
+    basis_out, basis, Basis, Basis { Advice, Overflow, Guard, Free, Limits };
+    method_out, method, CarbonMethod, CarbonMethod { AverageLifecycle, AverageDirect, Marginal };
     phase_out, phase, RampPhase, RampPhase { Settling, Held };
     stage_out, stage, RolloutStage, RolloutStage { Trying, Watched, Taken, Back };
 }

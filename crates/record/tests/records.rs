@@ -65,6 +65,9 @@ round_trips! {
     driver: driver, encode_driver, decode_driver;
     rollout: rollout, encode_rollout, decode_rollout;
     database: database, encode_database, decode_database;
+    weighed_view: weighed_view, encode_view, decode_view;
+    weighed_output: weighed_output, encode_cycle_output, decode_cycle_output;
+    kept_books: kept_books, encode_kept_books, decode_kept_books;
     named_intents: named, encode_named_intents, decode_named_intents;
 }
 
@@ -140,6 +143,9 @@ fn golden_bytes() {
         ("database", encode_database(&draw().database())),
         ("rollout-moved", encode_entry(&rolled_back())),
         ("named", encode_named_intents(&draw().named())),
+        ("weighed-view", encode_view(&draw().weighed_view())),
+        ("weighed-output", encode_cycle_output(&draw().weighed_output())),
+        ("books", encode_kept_books(&draw().kept_books())),
         ("blob", chunk(b"blob").unwrap().blobs.remove(0).1),
     ]);
     let lines: String = found.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();

@@ -38,7 +38,7 @@ use traffic::EdgeWord;
 pub(crate) use traffic::{ERRORS_MIN, ends as blame_ends};
 
 /// What was found, and what is to be remembered for the next judgement.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Judgement {
     /// By endpoint index, for [`State::endpoints`].
     pub endpoints: Vec<EndpointHealth>,
@@ -94,6 +94,22 @@ pub(crate) fn lies_in(fleet: &Fleet, endpoint: EndpointIx, of: &[Accused]) -> bo
 }
 
 impl Judgement {
+    /// What the last cycle found, as far as its state keeps it: without evidence, doubt and alarms.
+    pub(crate) fn remembered(state: &State) -> Self {
+        Self {
+            endpoints: state.endpoints.clone(),
+            regions: state.regions.clone(),
+            providers: state.providers.clone(),
+            recent_downs: state.recent_downs.clone(),
+            cut_off: state.cut_off.clone(),
+            paths: state.paths.clone(),
+            blamed: state.blamed.clone(),
+            outliers: state.outliers.clone(),
+            apis: state.apis.clone(),
+            followed: state.followed.clone(),
+            ..Self::default()
+        }
+    }
     /// Whether the endpoint answers and is left out all the same: its siblings answer better.
     pub(crate) fn is_left_alone(&self, endpoint: EndpointIx) -> bool {
         let known = self.outliers.binary_search_by_key(&endpoint, |o| o.endpoint);

@@ -1,7 +1,7 @@
-//! I9, I10, I16: what changed against the plan before, whether it was named, and whether it was allowed now.
+//! I9, I10, I13, I16, E1, E2: what changed against the plan before, whether it was named, and whether it was allowed now.
 
 use super::{Lint, Rule, demand_share, shed};
-use tidegate_domain::{Bps, ClassSplit, Move, MoveKind, RegionIx};
+use tidegate_domain::{Basis, Bps, ClassSplit, Move, MoveKind, RegionIx};
 
 /// Rounding of shares into basis points of demand, per split.
 const ROUNDING: u32 = 40;
@@ -55,6 +55,7 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     let ramping =
         input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (s.class, s.group, MoveKind::Economic));
     if m.kind == MoveKind::Economic {
+        faults.extend(unproven(lint, s, old).map(|what| (Rule::Evidence, what.to_owned())));
         if !ramping && moved.is_some_and(|t| t + rules.min_residency > now) {
             faults.push((Rule::Residency, "an economic move within minimum residency".to_owned()));
         }
@@ -76,6 +77,33 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     for (rule, what) in faults {
         lint.blame(rule, Some(s), None, &what);
     }
+}
+
+/// What an economic move of a weighed class lacks.
+fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static str> {
+    let view = &lint.input.view;
+    if !lint.fleet.is_weighed(s.class) {
+        return None;
+    }
+    let ruling = view.weighed.ruling(s.class, s.group).filter(|r| r.stay.is_none());
+    let Some((ruling, e)) = ruling.and_then(|r| Some((r, r.evidence?))) else {
+        return Some("an economic move that was not ruled");
+    };
+    let (enough, regretted) = match e.basis {
+        Basis::Advice => (e.has >= e.cost.part(115, 100), e.regret >= e.cost.part(45, 100)),
+        Basis::Overflow | Basis::Guard => (e.has >= e.cost, e.regret >= e.cost.part(45, 100)),
+        Basis::Free => (e.has.0 > 0, e.cost.0 == 0),
+        Basis::Limits => (true, true),
+    };
+    let ruled = |r: RegionIx| ruling.goal.iter().find(|w| w.region == r).map_or(Bps::ZERO, |w| w.share);
+    let beyond = |r: RegionIx| demand_share(Some(s), r) > u32::from(old.share(r).max(ruled(r)).get());
+    let faults = [
+        (ruling.until <= view.wall, "an economic move on stale figures"),
+        (!enough, "an economic move whose evidence does not cover its cost"),
+        (!regretted, "an economic move without past regret"),
+        (s.weights.iter().any(|w| beyond(w.region)), "an economic move beyond what was ruled"),
+    ];
+    faults.into_iter().find(|(is, _)| *is).map(|(_, what)| what)
 }
 
 /// By split: whether anything asks the safety tier to move it. A place of its own is Down, not reached from there or no longer lawful, it was or

@@ -1,6 +1,7 @@
 //! Arbitrary values of every record, drawn from a string of bytes: proptest shrinks the bytes.
 
 mod database;
+mod money;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -161,6 +162,7 @@ impl Draw {
     }
     pub(crate) fn fleet(&mut self) -> Fleet {
         Fleet {
+            economics: None,
             revision: Revision(self.bytes32()),
             providers: self.list(|d| Provider { name: d.name() }),
             areas: self.list(|d| Area { name: d.name(), rings: d.list(|d| d.list(|d| AreaIx(d.u16()))) }),
@@ -274,6 +276,7 @@ impl Draw {
             measured_demand: self.list(|d| (d.class(), d.group(), MilliRps(d.u64()))),
             traffic: self.list(Draw::traffic),
             endpoints: self.list(|d| EndpointTraffic { endpoint: d.endpoint(), traffic: d.traffic() }),
+            weighed: Weighed::default(),
             held_receivers: self.list(Draw::region),
             intents: self.intents(),
             wall: self.wall(),
@@ -331,6 +334,7 @@ impl Draw {
                 started: d.mono(),
                 stepped: d.mono(),
                 phase: if d.bit() { RampPhase::Settling } else { RampPhase::Held },
+                pid: Pid::default(),
             }),
             moved: self.list(|d| d.some(Draw::mono)),
             returning: self.list(Draw::region),

@@ -1,0 +1,57 @@
+//! How large the next step of a ramp for money is: large while the receivers have headroom, smaller as they fill.
+//!
+//! A discrete PID controller with a dead band and conditional integration (Åström and Hägglund, "Advanced PID Control", 3.5).
+//! Its error is the receivers' headroom at measured demand. Refuses to choose where anything goes.
+
+use tidegate_domain::Pid;
+
+/// Headroom beyond three times a split's demand is all the same.
+pub(crate) const HEADROOM_MAX: u16 = 30_000;
+/// No step is smaller, nor leaves less to do, in basis points.
+const DEAD_BAND: u16 = 100;
+/// Proportional, integral and derivative gain, in per cent.
+const GAINS: (i64, i64, i64) = (50, 10, 10);
+
+/// The step, at most `cap` and what is `left`, and the memory for the next. All in basis points of the split's demand.
+pub(crate) fn step(pid: Pid, headroom: u16, left: u16, cap: u16) -> (u16, Pid) {
+    let error = u32::from(headroom);
+    let change = if pid.error == 0 { 0 } else { i64::from(error) - i64::from(pid.error) };
+    let wish = (GAINS.0 * i64::from(error) + GAINS.1 * i64::from(pid.integral) + GAINS.2 * change) / 100;
+    // Anti-windup: steps that the cap has cut must not store up a large one for when room is short.
+    let integral = if wish < i64::from(cap) { pid.integral.saturating_add(error) } else { pid.integral };
+    let wish = wish.clamp(i64::from(DEAD_BAND), 10_000) as u16;
+    let step = if wish + DEAD_BAND > left { left } else { wish };
+    (step.min(cap), Pid { error, integral })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ramp(mut headroom: u16, cap: u16) -> Vec<u16> {
+        let (mut left, mut pid, mut steps) = (10_000, Pid::default(), Vec::new());
+        while left > 0 && steps.len() < 200 {
+            let (size, next) = step(pid, headroom, left, cap);
+            (left, headroom, pid) = (left - size, headroom - size, next);
+            steps.push(size);
+        }
+        steps
+    }
+
+    #[test]
+    fn with_room_the_cap_alone_paces() {
+        assert_eq!(ramp(HEADROOM_MAX, 3_400), [3_400, 3_400, 3_200]);
+        assert_eq!(ramp(HEADROOM_MAX, 10_000), [10_000]);
+    }
+    #[test]
+    fn a_receiver_that_will_be_full_is_approached_ever_more_slowly_and_reached() {
+        let steps = ramp(10_000, 3_400);
+        assert!((4..8).contains(&steps.len()) && steps.is_sorted_by(|a, b| a > b), "{steps:?}");
+        assert!(steps.iter().all(|s| *s >= DEAD_BAND), "{steps:?}");
+    }
+    #[test]
+    fn long_saturation_winds_nothing_up() {
+        let steps = ramp(10_000, 500);
+        assert!(steps.iter().rev().take(3).all(|s| *s < 500), "{steps:?}");
+    }
+}

@@ -1,0 +1,136 @@
+//! The full cost of running a load in a region for an hour, and of moving it.
+//!
+//! Owns the terms. Refuses to choose. Every term is linear in the share that a region carries: machines are counted in
+//! fractions, and tiers are blended at the whole load's volume.
+
+use super::prices::Price;
+use tidegate_domain::{Economics, Fleet, GB, MilliRps, Millis, PicoDollars, RegionIx, Tariff, Term, Terms, Workload};
+
+/// Hours of a billed month.
+const MONTH: u64 = 730;
+/// Hours for which the snapshot of a move is kept.
+const SNAPSHOT_KEPT: u64 = 24;
+/// Milligrams of a tonne.
+const TONNE: u64 = 1_000_000_000;
+
+/// A part of a class, to be priced.
+#[derive(Debug, Clone, Copy)]
+pub struct Costing<'a> {
+    /// Whose.
+    pub fleet: &'a Fleet,
+    /// The fleet's.
+    pub economics: &'a Economics,
+    /// The class's.
+    pub workload: &'a Workload,
+    /// The load of this part.
+    pub demand: MilliRps,
+    /// That of the whole class: what does not grow with requests is shared by it.
+    pub whole: MilliRps,
+}
+
+impl Costing<'_> {
+    /// An hour in `region`, whose machines cost `price`; none: it has no pool, and `cost_per_million` includes everything.
+    #[must_use]
+    pub fn hourly(&self, region: RegionIx, price: Option<&Price>, rtt: Option<Millis>) -> Terms {
+        let w = self.workload;
+        let mut terms = Terms::default();
+        terms[Term::Latency] = self.per_million(w.latency_price.part(rtt.unwrap_or_default().0, 1));
+        let Some(price) = price else {
+            terms[Term::Compute] = self.per_million(self.fleet.regions[region.at()].cost_per_million);
+            return terms;
+        };
+        terms[Term::Compute] = self.machines(price.now());
+        terms[Term::Replication] = terms[Term::Compute].share(w.replication_cpu);
+        terms[Term::Carbon] = self.machines(self.economics.carbon_price.part(price.carbon, TONNE));
+        let Some(tariff) = self.tariff(region) else { return terms };
+        let bytes = |each: u64| self.demand.0.saturating_mul(each).saturating_mul(36) / 10;
+        terms[Term::Egress] = tiered(tariff, bytes(w.response_bytes).saturating_mul(MONTH)).part(1, MONTH);
+        terms[Term::Dns] = self.per_million(tariff.dns_per_million.share(w.dns_share));
+        terms[Term::Snapshots] = self.own(tariff.snapshot_per_gb.part(w.volume, GB * MONTH));
+        let gateway = tariff.nat_hourly.part(u64::from(w.behind_nat || w.nat_bytes > 0), 1);
+        let addresses = tariff.address_hourly.part(u64::from(w.addresses), 1);
+        terms[Term::Nat] = tariff.nat_per_gb.part(bytes(w.nat_bytes), GB) + self.own(gateway + addresses);
+        for replica in &w.replicas {
+            let (egress, nat) = self.sent(region, *replica, w.replication_bytes.saturating_mul(MONTH));
+            terms[Term::Replication] += egress.part(1, MONTH);
+            terms[Term::Nat] += nat.part(1, MONTH);
+        }
+        terms
+    }
+
+    /// Milligrams of CO₂e in such an hour.
+    #[must_use]
+    pub fn carbon(&self, price: &Price) -> u64 {
+        price.carbon.saturating_mul(self.demand.0) / self.workload.per_machine.0.max(1)
+    }
+
+    /// Moving all of it. The second side runs at its list price, so that the cost of a move does not flicker with the market.
+    #[must_use]
+    pub fn moving(&self, from: RegionIx, to: RegionIx) -> Terms {
+        let w = self.workload;
+        let mut terms = Terms::default();
+        if from == to {
+            return terms;
+        }
+        terms[Term::Migration] = self.declared();
+        (terms[Term::Egress], terms[Term::Nat]) = self.sent(from, to, w.volume);
+        let snapshot = self.tariff(from).map_or(PicoDollars::ZERO, |t| t.snapshot_per_gb.part(w.volume, GB));
+        terms[Term::Snapshots] = self.own(snapshot.part(SNAPSHOT_KEPT, MONTH));
+        let second = match self.economics.pool(to) {
+            Some(pool) => self.machines(pool.list_price),
+            None => self.per_million(self.fleet.regions[to.at()].cost_per_million),
+        };
+        terms[Term::DoubleRunning] = second.over(w.overlap);
+        terms[Term::Replication] = terms[Term::DoubleRunning].share(w.replication_cpu);
+        terms
+    }
+
+    /// What every move costs, where that does not depend on its ends.
+    pub(super) fn flat(&self) -> Option<PicoDollars> {
+        (self.workload.volume == 0 && self.workload.overlap == Millis(0)).then(|| self.declared())
+    }
+    /// What an hour costs more without spot machines than with them.
+    pub(super) fn swing(&self, price: &Price) -> PicoDollars {
+        let machines = self.machines(price.down - price.up);
+        machines + machines.share(self.workload.replication_cpu)
+    }
+
+    fn declared(&self) -> PicoDollars {
+        self.own(self.fleet.classes[self.workload.class.at()].migration_cost)
+    }
+    fn own(&self, of_class: PicoDollars) -> PicoDollars {
+        of_class.part(self.demand.0, self.whole.0)
+    }
+    fn machines(&self, each: PicoDollars) -> PicoDollars {
+        each.part(self.demand.0, self.workload.per_machine.0)
+    }
+    fn per_million(&self, price: PicoDollars) -> PicoDollars {
+        price.part(self.demand.0.saturating_mul(36), 10_000_000)
+    }
+    fn tariff(&self, region: RegionIx) -> Option<&Tariff> {
+        self.economics.tariff(self.fleet.provider_of(region))
+    }
+    /// Egress and NAT of so many bytes within a month. The sender pays; another provider is the internet.
+    fn sent(&self, from: RegionIx, to: RegionIx, bytes: u64) -> (PicoDollars, PicoDollars) {
+        let Some(tariff) = self.tariff(from).filter(|_| from != to) else { return Default::default() };
+        let (a, b) = (&self.fleet.regions[from.at()], &self.fleet.regions[to.at()]);
+        if a.provider == b.provider {
+            let per_gb = if a.area == b.area { tariff.same_area } else { tariff.other_area };
+            return (self.own(per_gb.part(bytes, GB)), PicoDollars::ZERO);
+        }
+        let nat = tariff.nat_per_gb.part(if self.workload.behind_nat { bytes } else { 0 }, GB);
+        (self.own(tiered(tariff, bytes)), self.own(nat))
+    }
+}
+
+/// So many bytes of a month, on top of what the account sends anyway.
+fn tiered(tariff: &Tariff, bytes: u64) -> PicoDollars {
+    let base = tariff.base_gb.saturating_mul(GB);
+    let mut top = base.saturating_add(bytes);
+    let each = tariff.internet.iter().rev().map(|tier| {
+        let within = top.saturating_sub(tier.from_gb.saturating_mul(GB).max(base));
+        top -= within;
+        tier.per_gb.part(within, GB)
+    });
+    each.sum()
+}

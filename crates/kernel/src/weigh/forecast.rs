@@ -1,0 +1,145 @@
+//! How likely a region is to have spot machines in the hours ahead, learned from its own spells and from those of all.
+//!
+//! The older a spell, the longer it lasts. So changes are counted by state, age and time ahead, against what chance alone
+//! would give, and shrunk towards all regions' counts and these towards a prior. Owns advice; refuses to decide.
+//!
+//! Fixed point: probabilities and counts are in 1/65,536 (Q16).
+
+use super::prices::Price;
+use tidegate_domain::{Books, Millis, Spells, Tally};
+
+/// Fraction bits.
+pub(super) const SCALE: u32 = 16;
+const ONE: u64 = 1 << SCALE;
+/// The stretches into which the future is cut, in quarters of an hour.
+pub(super) const QUARTERS: [u64; 10] = [1, 1, 2, 4, 8, 16, 32, 64, 128, 1024];
+/// Between two samples, whatever the tick.
+const SAMPLE: u64 = 150_000;
+/// Samples of an hour.
+const HOUR: u64 = Millis::HOUR.0 / SAMPLE;
+/// How many samples ahead each stretch is looked at: 7.5 minutes to 96 hours.
+const AHEAD: [usize; 10] = [3, 9, 18, 36, 72, 144, 288, 576, 1152, 2304];
+/// Where the classes of a spell's age end, in minutes.
+const AGES: [u64; 9] = [6, 15, 30, 60, 120, 240, 480, 960, 1920];
+/// Changes in per cent of chance, by age without machines, then by age with them, and by time ahead. Counted on the days that
+/// were set aside for tuning (`docs/economics.md`), and made to rise.
+const PRIOR: [[u64; 10]; 20] = [
+    [73, 86, 92, 97, 100, 100, 100, 100, 100, 100],
+    [43, 61, 75, 81, 84, 96, 96, 96, 96, 97],
+    [29, 45, 58, 67, 80, 91, 95, 95, 96, 96],
+    [22, 36, 48, 62, 78, 87, 92, 92, 100, 100],
+    [12, 23, 34, 46, 73, 85, 85, 85, 96, 96],
+    [9, 19, 31, 50, 64, 79, 79, 81, 88, 88],
+    [7, 17, 26, 41, 58, 59, 91, 91, 100, 100],
+    [6, 13, 19, 29, 36, 60, 71, 87, 100, 100],
+    [4, 8, 13, 20, 31, 44, 52, 62, 100, 100],
+    [2, 4, 7, 11, 15, 20, 25, 52, 52, 75],
+    [52, 70, 79, 85, 90, 94, 94, 99, 100, 100],
+    [41, 56, 68, 79, 83, 92, 92, 96, 100, 100],
+    [29, 49, 63, 75, 82, 86, 92, 96, 100, 100],
+    [23, 36, 47, 60, 75, 84, 87, 90, 100, 100],
+    [15, 26, 37, 51, 70, 80, 92, 92, 96, 96],
+    [9, 16, 26, 41, 62, 71, 87, 87, 87, 88],
+    [8, 15, 24, 35, 47, 70, 75, 75, 93, 93],
+    [7, 14, 23, 35, 52, 67, 67, 67, 67, 82],
+    [4, 8, 11, 19, 29, 34, 34, 58, 62, 100],
+    [2, 3, 5, 7, 13, 13, 13, 13, 29, 86],
+];
+const CELLS: usize = PRIOR.len() * AHEAD.len();
+
+/// Per stretch: how likely there are no spot machines.
+pub(super) type Outlook = [u64; 10];
+
+/// Books `span` in which each region is as its price says; none: nothing is known of it.
+pub(super) fn learn<'a>(books: &mut Books, prices: impl Iterator<Item = Option<&'a Price>>, span: Millis) {
+    let samples = (books.clock.0 + span.0).div_ceil(SAMPLE) - books.clock.0.div_ceil(SAMPLE);
+    books.pooled.resize(CELLS, Tally::default());
+    for (spells, price) in books.spells.iter_mut().zip(prices) {
+        let Some(price) = price.filter(|p| p.up != p.down) else { continue };
+        let goes_on = !spells.changes.is_empty() && spells.up == price.available;
+        spells.age = Millis(if goes_on { spells.age.0 + span.0 } else { 0 });
+        spells.up = price.available;
+        spells.changes.resize(CELLS, Tally::default());
+        for _ in 0..samples {
+            sample(spells, &mut books.pooled);
+        }
+    }
+}
+
+fn sample(spells: &mut Spells, pooled: &mut [Tally]) {
+    let fade = |sum: u64| sum - sum / (72 * HOUR);
+    let Tally { seen, chance } = spells.usual;
+    spells.usual = Tally { seen: fade(seen) + u64::from(spells.up) * ONE, chance: fade(chance) + ONE };
+    spells.past.truncate(AHEAD[AHEAD.len() - 1]);
+    spells.past.push_front(kind(spells) as u8);
+    let usual = usual(spells);
+    for (stretch, ahead) in AHEAD.into_iter().enumerate() {
+        let Some(then) = spells.past.get(ahead).map(|k| usize::from(*k) % PRIOR.len()) else { break };
+        let (was_up, cell) = (then > AGES.len(), then * AHEAD.len() + stretch);
+        for tally in [&mut spells.changes[cell], &mut pooled[cell]] {
+            tally.seen += u64::from(was_up != spells.up) * ONE;
+            tally.chance += (if was_up { ONE - usual } else { usual }).max(ONE / 50);
+        }
+    }
+}
+
+/// The row of [`PRIOR`].
+fn kind(spells: &Spells) -> usize {
+    usize::from(spells.up) * (AGES.len() + 1) + AGES.partition_point(|end| end * 60_000 <= spells.age.0)
+}
+
+/// The tally's ratio, as if `prior` had been seen for so many hours besides.
+fn shrunk(tally: Tally, prior: u64, hours: u64) -> u64 {
+    (tally.seen + prior * hours * HOUR).saturating_mul(ONE) / (tally.chance + ONE * hours * HOUR)
+}
+
+/// The part of the last days in which there were machines.
+fn usual(spells: &Spells) -> u64 {
+    shrunk(spells.usual, ONE / 2, 24).min(ONE)
+}
+
+/// By region.
+pub(super) fn outlooks(books: &Books) -> Vec<Outlook> {
+    let of = |spells: &Spells| {
+        let (kind, usual) = (kind(spells), usual(spells));
+        std::array::from_fn(|stretch| {
+            let at = |all: &[Tally]| all.get(kind * AHEAD.len() + stretch).copied().unwrap_or_default();
+            let all = shrunk(at(&books.pooled), PRIOR[kind][stretch] * ONE / 100, 2);
+            let change = |chance: u64| ((shrunk(at(&spells.changes), all, 6) * chance) >> SCALE).min(ONE);
+            if spells.up { change(ONE - usual) } else { ONE - change(usual) }
+        })
+    };
+    books.spells.iter().map(of).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_domain::{PicoDollars, Wall};
+
+    /// After so many hours, in ticks of so many seconds.
+    fn learned(hours: u64, tick: u64, up: impl Fn(u64) -> bool) -> Outlook {
+        let mut books = Books { spells: vec![Spells::default()], ..Books::default() };
+        for at in (0..hours * 3_600).step_by(tick as usize) {
+            let price =
+                Price { up: PicoDollars(1), down: PicoDollars(3), available: up(at), carbon: 0, until: Wall(0) };
+            learn(&mut books, [Some(&price)].into_iter(), Millis(tick * 1_000));
+            books.clock.0 += tick * 1_000;
+        }
+        outlooks(&books)[0].map(|p| p * 100 / ONE)
+    }
+
+    #[test]
+    fn a_gap_is_expected_to_last_as_the_gaps_of_its_region_do() {
+        // Both are an hour into a gap. The one's last 70 minutes, the other's ten hours.
+        let short = learned(2_001, 300, |at| at % 14_400 >= 4_200);
+        let long = learned(2_001, 300, |at| at % 72_000 >= 36_000);
+        assert!(short[3] < 10 && long[3] > 90, "in an hour and a half: {short:?} {long:?}");
+    }
+    #[test]
+    fn the_tick_does_not_change_what_is_learned() {
+        let up = |at| at % 36_000 < 18_000;
+        let (fine, coarse) = (learned(203, 30, up), learned(203, 150, up));
+        assert_eq!(fine, coarse);
+    }
+}

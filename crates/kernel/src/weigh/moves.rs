@@ -1,0 +1,111 @@
+//! What it costs to go from each layout of an account to each other: the metric of the task system.
+
+use super::cost::Costing;
+use tidegate_domain::{Bps, Layout, Left, Millis, PicoDollars, RegionIx, Trail, Weight};
+
+/// A move that returns to a region within this time is a flap.
+pub const FLAP_WINDOW: Millis = Millis(4 * Millis::HOUR.0);
+/// The rule takes a move for dearer by half, and by five cents at most: it keeps cheap moves from chasing noise.
+const PADDING: PicoDollars = PicoDollars(PicoDollars::DOLLAR.0 / 20);
+
+/// The cost of a move as the rule counts it: the unit of its evidence.
+pub(crate) fn padded(cost: PicoDollars) -> PicoDollars {
+    cost + PicoDollars(cost.0 >> 1).min(PADDING)
+}
+
+/// Symmetric: the dearer of the two directions counts.
+#[derive(Debug)]
+pub(super) enum Moves {
+    Uniform(PicoDollars),
+    /// Layouts, and layout × layout.
+    Each(usize, Vec<PicoDollars>),
+}
+
+impl Moves {
+    pub(super) fn of(costing: &Costing, layouts: &[Layout]) -> Self {
+        if let Some(flat) = costing.flat().filter(|_| layouts.iter().all(|l| l.weights.len() == 1)) {
+            return Self::Uniform(flat);
+        }
+        let n = layouts.len();
+        let mut each = vec![PicoDollars::ZERO; n * n];
+        for (a, b) in (0..n).flat_map(|a| (0..a).map(move |b| (a, b))) {
+            each[a * n + b] = distance(costing, &layouts[a].weights, &layouts[b].weights);
+            each[b * n + a] = each[a * n + b];
+        }
+        Self::Each(n, each)
+    }
+    pub(super) fn cost(&self, from: usize, to: usize) -> PicoDollars {
+        match self {
+            Self::Uniform(_) if from == to => PicoDollars::ZERO,
+            Self::Uniform(cost) => *cost,
+            Self::Each(n, each) => each[from * n + to],
+        }
+    }
+    pub(super) fn dearest(&self) -> PicoDollars {
+        match self {
+            Self::Uniform(cost) => *cost,
+            Self::Each(_, each) => each.iter().copied().max().unwrap_or_default(),
+        }
+    }
+    /// Lowers each value to what another's and a move from there come to, and tells `taken` (from, to). A tie stays; of equal
+    /// sources the first counts.
+    pub(super) fn relax(
+        &self,
+        values: &mut [PicoDollars],
+        price: impl Fn(PicoDollars) -> PicoDollars,
+        mut taken: impl FnMut(usize, usize),
+    ) {
+        let least = (0..values.len()).min_by_key(|k| values[*k]).unwrap_or(0);
+        for to in 0..values.len() {
+            let by = |from: usize| values[from] + price(self.cost(from, to));
+            let from = match self {
+                Self::Uniform(_) => least,
+                Self::Each(n, _) => (0..*n).min_by_key(|from| by(*from)).unwrap_or(to),
+            };
+            if by(from) < values[to] {
+                values[to] = by(from);
+                taken(from, to);
+            }
+        }
+    }
+}
+
+pub(super) fn share(weights: &[Weight], region: RegionIx) -> Bps {
+    weights.iter().find(|w| w.region == region).map_or(Bps::ZERO, |w| w.share)
+}
+
+/// What `to` has more than `from`.
+pub(super) fn gains<'a>(from: &'a [Weight], to: &'a [Weight]) -> impl Iterator<Item = Weight> + 'a {
+    let more = |w: &Weight| Weight { share: w.share.saturating_sub(share(from, w.region)), ..*w };
+    to.iter().map(more).filter(|w| w.share > Bps::ZERO)
+}
+
+/// What each region loses goes to those that gain, in proportion.
+pub(super) fn one_way(costing: &Costing, from: &[Weight], to: &[Weight]) -> PicoDollars {
+    let moved: u64 = gains(from, to).map(|w| u64::from(w.share.get())).sum();
+    if let Some(flat) = costing.flat() {
+        return flat.part(moved, 10_000);
+    }
+    let flows = gains(to, from).flat_map(|lost| gains(from, to).map(move |won| (lost, won)));
+    let cost = |(lost, won): (Weight, Weight)| {
+        costing.moving(lost.region, won.region).total().share(lost.share).part(u64::from(won.share.get()), moved)
+    };
+    flows.map(cost).sum()
+}
+
+pub(super) fn distance(costing: &Costing, a: &[Weight], b: &[Weight]) -> PicoDollars {
+    one_way(costing, a, b).max(one_way(costing, b, a))
+}
+
+/// For how long this move would still be a flap; none: it is none.
+pub(super) fn returns(trail: &Trail, from: &[Weight], to: &[Weight], now: Millis) -> Option<Millis> {
+    let again = trail.left.iter().filter(|l| share(to, l.region) > share(from, l.region));
+    again.map(|l| Millis((l.at.0 + FLAP_WINDOW.0).saturating_sub(now.0))).max().filter(|left| left.0 > 0)
+}
+
+/// Adds a move to a trail.
+pub(super) fn walk(trail: &mut Trail, from: &[Weight], to: &[Weight], now: Millis) {
+    trail.flaps += u32::from(returns(trail, from, to, now).is_some());
+    trail.left.retain(|l| l.at.0 + FLAP_WINDOW.0 > now.0 && share(from, l.region) <= share(to, l.region));
+    trail.left.extend(gains(to, from).map(|lost| Left { region: lost.region, at: now }));
+}

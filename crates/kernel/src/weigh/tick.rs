@@ -1,0 +1,271 @@
+//! One weighing: every account is booked, asked what pays, and held to the rules that bind economic moves.
+
+use super::feasible::{Bar, Feasible, Proposal, Subject};
+use super::forecast::{self, Outlook, SCALE};
+use super::moves::{Moves, share};
+use super::rule::{Choice, Round, Task};
+use super::{Costing, Scales, Weighing, account, weights};
+use crate::ledger::pinned;
+use crate::pace::{held, is_ramping, paused};
+use crate::place::Case;
+use crate::why::sentence;
+use tidegate_domain::{
+    Account, Books, Bps, Millis, MoveKind, PicoDollars, Reason, RegionIx, Ruling, Spent, Stay, Wall, Weight,
+};
+
+/// A ruling outlasts so many ticks: one that is late does not end a ramp.
+const LASTS: u64 = 3;
+/// A million million dollars: whatever absurd demand makes of an hour, sums of forecasts stay within 128 bits.
+const HOURLY_MAX: PicoDollars = PicoDollars(1 << 80);
+
+/// An hour of a whole subject in one region.
+#[derive(Debug, Clone, Copy, Default)]
+struct Rate {
+    now: PicoDollars,
+    billed: PicoDollars,
+    /// What it is more without spot machines than with them.
+    swing: PicoDollars,
+    unavailable: bool,
+    carbon: u64,
+}
+
+/// What all accounts of one weighing share.
+struct Tick<'a> {
+    /// By the books' clock.
+    now: Millis,
+    /// In time of prices.
+    span: Millis,
+    until: Wall,
+    outlooks: Vec<Outlook>,
+    proposals: &'a [Proposal],
+    said: Weighing,
+}
+
+pub(super) fn run(scales: &mut Scales, books: &mut Books, proposals: &[Proposal], tick: Millis) -> Weighing {
+    let (g, wall) = (scales.g, scales.g.q.view.wall);
+    let span = scales.economics.priced(tick);
+    if std::mem::replace(&mut books.month, month(wall)) < month(wall) {
+        books.spent.clear();
+    }
+    books.spent.resize(g.q.fleet.services.len(), Spent::default());
+    books.spells.resize_with(g.regions, Default::default);
+    forecast::learn(books, scales.prices.iter().map(|p| p.as_ref().filter(|p| p.until > wall)), span);
+    let subjects: Vec<Subject> = scales.economics.workloads.iter().flat_map(|w| scales.subjects(w)).collect();
+    let said = Weighing { cheapest: cheapest(scales, &subjects), ..Weighing::default() };
+    let until = wall + Millis(tick.0.saturating_mul(LASTS));
+    let mut tick = Tick { now: books.clock, span, until, outlooks: forecast::outlooks(books), proposals, said };
+    // All that has happened first: its room and its part of a budget are not to be given away.
+    let mut places = Vec::with_capacity(subjects.len());
+    for subject in &subjects {
+        let found = books.accounts.binary_search_by_key(&subject.of, |a| (a.class, a.group));
+        let at = found.unwrap_or_else(|at| {
+            books.accounts.insert(at, account::open(subject));
+            at
+        });
+        books.spent[g.service_of(subject.splits[0]).at()].moves +=
+            tick.catch_up(scales, subject, &mut books.accounts[at]);
+        places.push(at);
+    }
+    let mut promised = books.spent.clone();
+    for (subject, at) in subjects.iter().zip(places) {
+        let service = g.service_of(subject.splits[0]).at();
+        let ruling = tick.rule(scales, subject, &mut books.accounts[at], &mut promised[service]);
+        books.spent[service].running = promised[service].running;
+        if ruling.stay.is_none() {
+            reserve(scales, subject, &ruling.goal);
+        }
+        tick.said.rulings.extend(subject.splits.iter().map(|s| Ruling { group: g.group_of(*s), ..ruling.clone() }));
+    }
+    books.clock.0 += span.0;
+    tick.said
+}
+
+/// The last ruling, where it said go.
+fn ruled<'a>(scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
+    scales.g.q.view.weighed.ruling(subject.of.0, scales.g.group_of(subject.splits[0])).filter(|r| r.stay.is_none())
+}
+
+/// The same while its ramp runs: a ramp is one move.
+fn under_way<'a>(scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
+    ruled(scales, subject).filter(|_| subject.splits.iter().any(|s| is_ramping(scales.g, *s, MoveKind::Economic)))
+}
+
+fn reserve(scales: &mut Scales, subject: &Subject, goal: &[Weight]) {
+    for (split, w) in subject.splits.iter().flat_map(|s| goal.iter().map(move |w| (*s, w))) {
+        let more = w.share.get().saturating_sub(scales.ledger.get(split, w.region));
+        scales.ledger.put(scales.g, split, w.region, more);
+    }
+}
+
+impl Tick<'_> {
+    /// Books what has moved since the last tick; returns its cost.
+    fn catch_up(&self, scales: &mut Scales, subject: &Subject, account: &mut Account) -> PicoDollars {
+        let goal = under_way(scales, subject).map(|r| &r.goal);
+        if let Some(goal) = goal {
+            reserve(scales, subject, goal);
+        }
+        let at = account::want(account, &subject.costing, goal.unwrap_or(&subject.standing), self.now);
+        let then = Millis(self.now.0.saturating_sub(self.span.0));
+        account::arrive(account, &subject.costing, at, ruled(scales, subject), then)
+    }
+
+    fn rule(&mut self, scales: &Scales, subject: &Subject, account: &mut Account, spent: &mut Spent) -> Ruling {
+        let g = scales.g;
+        let feasible = Feasible::of(scales, subject);
+        let rates = rates(scales, subject, &feasible, &account.layouts[account.at].weights);
+        for w in &subject.standing {
+            spent.running += rates[w.region.at()].billed.share(w.share).over(self.span);
+        }
+        let (class, group) = (subject.of.0, g.group_of(subject.splits[0]));
+        let mut ruling =
+            Ruling { class, group, goal: Vec::new(), evidence: None, stay: Some(Stay::Best), until: self.until };
+        let mut used = subject.standing.iter().chain(&account.layouts[account.at].weights).map(|w| w.region);
+        if let Some(stale) = used.find(|r| scales.fresh_until(*r) <= g.q.view.wall) {
+            // Nothing is booked: regret from a figure that may be wrong would be evidence later.
+            return Ruling { stay: Some(Stay::Stale(stale)), ..ruling };
+        }
+        self.gather(subject, account, &feasible);
+        let margin = g.q.fleet.rules.economic_margin;
+        let open = |k: usize| k == account.at || feasible.admits(&account.layouts[k].weights, Bps::ZERO);
+        let task = |k: usize| if open(k) { self.task(&account.layouts[k].weights, &rates) } else { Task::default() };
+        let tasks: Vec<Task> = (0..account.layouts.len()).map(task).collect();
+        let moves = Moves::of(&subject.costing, &account.layouts);
+        let astray = !feasible.admits(&account.layouts[account.at].weights, margin);
+        let round = Round { tasks: &tasks, moves: &moves, now: self.now, margin, astray };
+        round.book(account);
+        let less = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
+        let mut goes = false;
+        if let Some(running) = under_way(scales, subject) {
+            let stay = astray.then(|| Stay::Held("where it was going is no longer feasible".to_owned()));
+            ruling = Ruling { stay, until: self.until, ..running.clone() };
+        } else if let Some(Choice { to, evidence, stay }) = round.choose(account) {
+            let stay = stay.or_else(|| refusal(scales, subject, spent, evidence.cost));
+            match stay {
+                None => (goes, account.rebate, spent.moves) = (true, less(account.at, to), spent.moves + evidence.cost),
+                Some(Stay::Best | Stay::Evidence | Stay::Regret(_)) => {}
+                Some(_) => account.totals.forgone += less(account.at, to),
+            }
+            ruling = Ruling { goal: account.layouts[to].weights.clone(), evidence: Some(evidence), stay, ..ruling };
+        }
+        if account.tracking && !goes {
+            account.totals.allowance += less(account.at, account.shadow).max(PicoDollars::ZERO);
+        }
+        let hourly: u128 = subject.standing.iter().map(|w| u128::from(w.share.of(rates[w.region.at()].carbon))).sum();
+        let emitted = u64::try_from(hourly * u128::from(self.span.0) / u128::from(Millis::HOUR.0));
+        account.totals.carbon = account.totals.carbon.saturating_add(emitted.unwrap_or(u64::MAX));
+        account.totals.booked.0 += self.span.0;
+        self.said.problems.extend(feasible.problem(subject, |r| rates[r].now));
+        let figures = subject.standing.iter().chain(&ruling.goal).map(|w| scales.fresh_until(w.region));
+        Ruling { until: figures.fold(self.until, Wall::min), ..ruling }
+    }
+
+    /// The layouts that are weighed: every region that can carry alone, and what the solver proposed.
+    fn gather(&self, subject: &Subject, account: &mut Account, feasible: &Feasible) {
+        let mut offer = |weights: &[Weight]| {
+            if feasible.admits(weights, Bps::ZERO) {
+                account::want(account, &subject.costing, weights, self.now);
+            }
+        };
+        (0..feasible.room.len()).for_each(|r| offer(&[Weight { region: r.into(), share: Bps::FULL }]));
+        let proposal = self.proposals.binary_search_by_key(&subject.of, |p| p.of).ok().map(|at| &self.proposals[at]);
+        if let Some(proposal) = proposal.filter(|p| p.amounts.len() == feasible.room.len()) {
+            offer(&weights(&proposal.amounts));
+        }
+    }
+
+    fn task(&self, weights: &[Weight], rates: &[Rate]) -> Task {
+        let (mut task, mut hourly, mut lacking) = (Task { open: true, ..Task::default() }, PicoDollars::ZERO, 0);
+        for w in weights {
+            let rate = &rates[w.region.at()];
+            let (now, swing) = (rate.now.share(w.share), rate.swing.share(w.share));
+            let up = if rate.unavailable { now - swing } else { now };
+            for (expected, without) in task.expected.iter_mut().zip(self.outlooks[w.region.at()]) {
+                expected.0 += up.0 + ((swing.0 * i128::from(without)) >> SCALE);
+            }
+            hourly += now;
+            lacking += u64::from(rate.unavailable) * u64::from(w.share.get());
+        }
+        Task { cost: hourly.over(self.span), unavailable: Bps::clamped(lacking), ..task }
+    }
+}
+
+/// By region; nothing where the subject neither is nor may be.
+fn rates(scales: &Scales, subject: &Subject, feasible: &Feasible, at: &[Weight]) -> Vec<Rate> {
+    let one = |region: RegionIx| {
+        let barred = matches!(feasible.bars[region.at()], Some(Bar::Closed(_) | Bar::Ring(_)));
+        if barred && share(&subject.standing, region).max(share(at, region)) == Bps::ZERO {
+            return Rate::default();
+        }
+        let (costing, price) = (&subject.costing, scales.prices[region.at()].as_ref());
+        let terms = costing.hourly(region, price, scales.rtt(subject, region));
+        Rate {
+            now: terms.total().min(HOURLY_MAX),
+            billed: terms.billed(),
+            swing: price
+                .map(|p| costing.swing(p))
+                .unwrap_or_default()
+                .clamp(PicoDollars::ZERO - HOURLY_MAX, HOURLY_MAX),
+            unavailable: price.is_some_and(|p| !p.available),
+            carbon: price.map_or(0, |p| costing.carbon(p)),
+        }
+    };
+    (0..scales.g.regions).map(RegionIx::from).map(one).collect()
+}
+
+/// What refuses a move that pays.
+fn refusal(scales: &Scales, subject: &Subject, spent: &Spent, cost: PicoDollars) -> Option<Stay> {
+    let (g, first) = (scales.g, subject.splits[0]);
+    let stood = g.q.state.moved.get(subject.of.0.at()).copied().flatten().map(|at| g.q.now.since(at));
+    if let Some(stood) = stood.filter(|stood| *stood < g.q.fleet.rules.min_residency) {
+        return Some(Stay::Residency(stood));
+    }
+    let busy = |s: &usize| {
+        g.case[*s] != Case::Open
+            || scales.ledger.loose[*s] > 0
+            || is_ramping(g, *s, MoveKind::Voluntary)
+            || subject.standing.iter().any(|w| pinned(g.place(*s, w.region)))
+    };
+    let hold = paused(g, MoveKind::Economic).or_else(|| held(g, first)).map(|(reason, _)| reason);
+    if let Some(reason) = hold.or_else(|| subject.splits.iter().any(busy).then_some(Reason::SafetyFirst)) {
+        return Some(Stay::Held(sentence(&reason, g.q.fleet)));
+    }
+    let left = (scales.economics.budget(g.service_of(first))?.moves? - spent.moves).max(PicoDollars::ZERO);
+    (cost > left).then_some(Stay::Budget(left))
+}
+
+/// Regions by what the busiest subject would cost there; those with a stale figure last.
+fn cheapest(scales: &Scales, subjects: &[Subject]) -> Vec<RegionIx> {
+    let Some(costing) = subjects.iter().map(|s| s.costing).max_by_key(|c: &Costing| c.demand) else {
+        return Vec::new();
+    };
+    let mut order: Vec<RegionIx> = (0..scales.g.regions).map(RegionIx::from).collect();
+    order.sort_by_cached_key(|r| {
+        let stale = scales.fresh_until(*r) <= scales.g.q.view.wall;
+        (stale, costing.hourly(*r, scales.prices[r.at()].as_ref(), None).total())
+    });
+    order
+}
+
+/// Year × 12 + month − 1, by the Gregorian calendar in UTC.
+fn month(wall: Wall) -> u32 {
+    // Years that begin in March have their leap day last, and months of 153 days in five.
+    let days = wall.0.max(0) / 86_400_000 + 719_468;
+    let century = (4 * days + 3) / 146_097;
+    let in_century = days - century * 146_097 / 4;
+    let year = (4 * in_century + 3) / 1_461;
+    let in_year = in_century - year * 1_461 / 4;
+    u32::try_from((century * 100 + year) * 12 + (5 * in_year + 2) / 153 + 2).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Wall, month};
+
+    #[test]
+    fn months_turn_at_midnight_in_utc() {
+        for (first, year, of) in [(1_709_251_200, 2024, 3), (1_798_761_600, 2027, 1), (4_107_542_400, 2100, 3)] {
+            assert_eq!(month(Wall(first * 1_000)), year * 12 + of - 1);
+            assert_eq!(month(Wall(first * 1_000 - 1)), year * 12 + of - 2);
+        }
+    }
+}
