@@ -64,6 +64,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("tidegate-api", &[]),
     ("tidegate-paging", &["tidegate-api", "tidegate-controller", "tidegate-identity"]),
     ("tidegate-patroni", &[]),
+    ("tidegate-signals", &[]),
     ("tidegate-identity", &[]),
     ("tidegate-simulator", &["*"]),
     (

@@ -1,0 +1,87 @@
+//! Dates as providers write them, and a provider's clock as its answers show it.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+use tidegate_domain::{Millis, Wall};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// `Date` counts whole seconds, and servers renew it once a second.
+const GRAIN: i64 = 2000;
+
+fn wall(time: SystemTime) -> Wall {
+    Wall(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64))
+}
+
+pub(crate) fn now() -> Wall {
+    wall(SystemTime::now())
+}
+
+pub(crate) fn from_http(text: &str) -> Option<Wall> {
+    httpdate::parse_http_date(text).ok().map(wall)
+}
+
+pub(crate) fn from_iso(text: &str) -> Option<Wall> {
+    OffsetDateTime::parse(text, &Rfc3339).ok().map(|t| Wall((t.unix_timestamp_nanos() / 1_000_000) as i64))
+}
+
+pub(crate) fn civil(at: Wall) -> OffsetDateTime {
+    OffsetDateTime::from_unix_timestamp(at.0.div_euclid(1000)).unwrap_or(OffsetDateTime::UNIX_EPOCH)
+}
+
+/// `2015-08-30T12:36:00Z`.
+pub(crate) fn iso(at: Wall) -> String {
+    let t = civil(at);
+    format!("{}T{:02}:{:02}:{:02}Z", t.date(), t.hour(), t.minute(), t.second())
+}
+
+/// Tells a clock that is behind from a cache that is: the clock runs.
+#[derive(Debug, Default)]
+pub(crate) struct TheirClock {
+    ahead: i64,
+    /// The last `Date`, and by how much it was ahead.
+    last: Option<(Wall, i64)>,
+}
+
+impl TheirClock {
+    /// When, by our clock, the provider made an answer with these `Date` and `Age` (RFC 9111, 4.2.3).
+    pub(crate) fn made(&mut self, date: Option<Wall>, age: Millis, now: Wall) -> Wall {
+        let by_age = Wall(now.0.saturating_sub_unsigned(age.0));
+        let Some(date) = date else { return by_age };
+        let ahead = date.0 - now.0;
+        let runs = age.0 == 0 && self.last.is_some_and(|(was, then)| date > was && (ahead - then).abs() <= GRAIN);
+        // No cache makes a date later.
+        if runs || ahead > self.ahead {
+            self.ahead = ahead;
+        }
+        self.last = Some((date, ahead));
+        by_age.min(Wall(date.0 - self.ahead + GRAIN))
+    }
+
+    /// Milliseconds by which it is ahead of ours; 0 where `Date` cannot tell.
+    pub(crate) fn skew(&self) -> i64 {
+        if self.ahead.abs() <= GRAIN { 0 } else { self.ahead }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_date_that_stands_still_confirms_nothing_whatever_the_skew() {
+        for skew in [-3_600_000, 0, 3_600_000] {
+            let mut clock = TheirClock::default();
+            clock.made(Some(Wall(skew - 60_000)), Millis(0), Wall(-60_000));
+            assert_eq!(clock.made(Some(Wall(skew)), Millis(0), Wall(0)), Wall(0));
+            for second in 2..3 * 3600 {
+                assert_eq!(clock.made(Some(Wall(skew)), Millis(0), Wall(second * 1000)), Wall(GRAIN));
+            }
+            assert_eq!(clock.skew(), skew);
+        }
+    }
+
+    #[test]
+    fn a_cache_that_writes_its_own_date_is_known_by_its_age() {
+        assert_eq!(TheirClock::default().made(Some(Wall(0)), Millis::HOUR, Wall(0)), Wall(-3_600_000));
+    }
+}

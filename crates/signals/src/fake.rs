@@ -1,0 +1,319 @@
+//! A stand-in for every provider, on loopback, for tests and demos.
+//!
+//! Its answers are written after the providers' documentation, with the lookalikes that real lists hold. It pages, checks
+//! keys and signatures, and fails as it is told to.
+
+mod answers;
+
+use crate::clock;
+use crate::decimal::MILLI;
+use crate::kind::Kind;
+use crate::trace::Measure;
+use crate::trouble::lock;
+use answers::Asked;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, UNIX_EPOCH};
+use tidegate_domain::{MilliRps, Millis, Signal, Wall};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+/// A way to fail.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Failure {
+    /// 429, with a `Retry-After` of so many seconds.
+    Throttled(u32),
+    /// 500, with the request's headers in the body, as a careless gateway does.
+    ServerError,
+    /// No answer comes.
+    Slow,
+    /// The connection ends in the middle of the body.
+    Truncated,
+    /// 200 with a web page.
+    Html,
+    /// Its clock is so many milliseconds ahead; below zero, behind.
+    Skew(i64),
+    /// Every figure is 0.
+    Zero,
+    /// Every figure is a tenth higher, and dated as the last good answer's.
+    Revised,
+    /// A cache repeats what was true when this was set, with every date so much older.
+    Frozen(Millis),
+    /// The same, but the server lives: `Date` runs on.
+    Stuck(Millis),
+    /// Every page names a next one.
+    Endless,
+    /// A body of 33 MiB.
+    Huge,
+    /// 307 to this URL.
+    Redirect(String),
+    /// The first text is replaced by the second in every body: another currency, unit or host.
+    Edited(String, String),
+}
+
+/// By measure and the provider's name of the subject, in twelve places.
+type Figures = BTreeMap<(Measure, String), i128>;
+
+#[derive(Debug, Default)]
+struct World {
+    figures: Figures,
+    /// Deadlines, by endpoint.
+    notices: BTreeMap<String, Wall>,
+    /// Since when, and what was true then.
+    failures: BTreeMap<Kind, (Failure, Wall, Figures)>,
+    last_good: BTreeMap<Kind, Wall>,
+    requests: BTreeMap<Kind, u64>,
+    rotations: u32,
+}
+
+/// The running stand-in. Dropping it ends it.
+#[derive(Debug)]
+pub struct FakeFeeds {
+    origin: String,
+    world: Arc<Mutex<World>>,
+    _task: JoinSet<()>,
+}
+
+/// Its regions and grids are called as what follows the provider in a region's name.
+fn theirs(region: &str) -> &str {
+    region.rsplit('/').next().unwrap_or(region)
+}
+
+impl FakeFeeds {
+    /// Listens on a free port, and knows no figure yet.
+    ///
+    /// # Errors
+    /// There is no port.
+    pub async fn start() -> io::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let origin = format!("http://{}", listener.local_addr()?);
+        let (world, mut task) = (Arc::<Mutex<World>>::default(), JoinSet::new());
+        let shared = world.clone();
+        task.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                let world = shared.clone();
+                let service = hyper::service::service_fn(move |request| serve(world.clone(), request));
+                let stream = hyper_util::rt::TokioIo::new(stream);
+                connections.spawn(hyper::server::conn::http1::Builder::new().serve_connection(stream, service));
+                while connections.try_join_next().is_some() {}
+            }
+        });
+        Ok(Self { origin, world, _task: task })
+    }
+
+    /// The `url` of a feed of this kind.
+    #[must_use]
+    pub fn url(&self, kind: Kind) -> String {
+        format!("{}/{}", self.origin, kind.word())
+    }
+
+    /// The `url` of one endpoint's metadata service.
+    #[must_use]
+    pub fn notices_url(&self, kind: Kind, endpoint: &str) -> String {
+        format!("{}/{endpoint}/~", self.url(kind))
+    }
+
+    /// Sets a figure of a region such as `azure/westeurope`.
+    pub fn set(&self, region: &str, signal: Signal) {
+        let (measure, value) = Measure::of(signal);
+        lock(&self.world).figures.insert((measure, theirs(region).into()), value);
+    }
+
+    /// Sets the demand of `service/class@group`.
+    pub fn set_demand(&self, subject: &str, load: MilliRps) {
+        lock(&self.world).figures.insert((Measure::Demand, subject.into()), i128::from(load.0) * MILLI);
+    }
+
+    /// Gives an endpoint's machine notice, so long before its end. It stands until [`spare`](Self::spare).
+    pub fn evict(&self, endpoint: &str, notice: Millis) {
+        lock(&self.world).notices.insert(endpoint.into(), clock::now() + notice);
+    }
+
+    /// Takes a notice back, as when a new machine has the address.
+    pub fn spare(&self, endpoint: &str) {
+        lock(&self.world).notices.remove(endpoint);
+    }
+
+    /// Lets every answer of a kind fail until [`mend`](Self::mend).
+    pub fn fail(&self, kind: Kind, failure: Failure) {
+        let world = &mut *lock(&self.world);
+        world.failures.insert(kind, (failure, clock::now(), world.figures.clone()));
+    }
+
+    /// Ends the failure of a kind.
+    pub fn mend(&self, kind: Kind) {
+        lock(&self.world).failures.remove(&kind);
+    }
+
+    /// How many requests a kind has had.
+    #[must_use]
+    pub fn requests(&self, kind: Kind) -> u64 {
+        lock(&self.world).requests.get(&kind).copied().unwrap_or(0)
+    }
+
+    /// Revokes every key and token; [`write_keys`](Self::write_keys) hands out the new ones.
+    pub fn rotate_keys(&self) {
+        lock(&self.world).rotations += 1;
+    }
+
+    /// Writes `KIND.key` for each kind that takes one. Every key holds the text `fake-secret`.
+    ///
+    /// # Errors
+    /// Those of the directory.
+    pub fn write_keys(&self, directory: &Path) -> io::Result<()> {
+        let key = lock(&self.world).key();
+        for kind in Kind::ALL.into_iter().filter(|kind| kind.takes_key()) {
+            let text = match kind {
+                Kind::AwsSpot | Kind::AwsOnDemand => {
+                    format!(
+                        "[default]\naws_access_key_id = FAKE\naws_secret_access_key = {key}\naws_session_token = {key}="
+                    )
+                }
+                Kind::WattTime => format!("fake:{key}"),
+                _ => key.clone(),
+            };
+            let path = directory.join(format!("{}.key", kind.word()));
+            writeln!(
+                std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?,
+                "{text}"
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Writes the keys and a `signals.yaml` that points here, and returns its path. Subjects are regions, endpoints or
+    /// `service/class@group`, as the kind needs; `every` and `fresh_for` are 200 ms at least.
+    ///
+    /// # Errors
+    /// Those of the directory.
+    pub fn write_settings(
+        &self,
+        directory: &Path,
+        feeds: &[(Kind, &[&str])],
+        every: Millis,
+        fresh_for: Millis,
+    ) -> io::Result<PathBuf> {
+        self.write_keys(directory)?;
+        let mut text = String::from("apiVersion: tidegate/v1\nkind: Signals\nname: fake\nspec:\n  feeds:\n");
+        for &(kind, subjects) in feeds {
+            text += &format!("    - kind: {}\n      url: {}\n", kind.word(), self.url(kind));
+            if kind.takes_key() {
+                text += &format!("      keyFile: {}.key\n", kind.word());
+            }
+            text += &format!("      every: {}ms\n      freshFor: {}ms\n", every.0, fresh_for.0);
+            text += "      timeout: 5s\n      requestsPerMinute: 60000\n      subjects:\n";
+            for subject in subjects {
+                text += &format!("        - {{ {} }}\n", self.subject(kind, subject));
+            }
+        }
+        let path = directory.join("signals.yaml");
+        std::fs::write(&path, text)?;
+        Ok(path)
+    }
+
+    fn subject(&self, kind: Kind, name: &str) -> String {
+        match kind {
+            Kind::AwsSpot | Kind::AwsOnDemand => format!("region: {name}, machine: m5.large"),
+            Kind::AzurePrices => format!("region: {name}, machine: Standard_D2s_v5"),
+            Kind::GcpPrices => format!("region: {name}, sku: N2 Instance, cores: 2, gib: 8"),
+            Kind::ElectricityMaps | Kind::WattTime => format!("region: {name}, grid: {}", theirs(name)),
+            Kind::AwsNotices | Kind::AzureNotices | Kind::GcpNotices => {
+                format!("endpoint: '{name}', url: '{}'", self.notices_url(kind, name))
+            }
+            Kind::PrometheusAvailability => format!("region: {name}, query: 'spot{{of=\"{}\"}}'", theirs(name)),
+            Kind::PrometheusDemand => {
+                let (class, group) = name.split_once('@').unwrap_or((name, ""));
+                format!("class: {class}, group: {group}, query: 'demand{{of=\"{name}\"}}'")
+            }
+        }
+    }
+}
+
+fn http_date(at: Wall) -> String {
+    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis((at - Wall(0)).0))
+}
+
+/// The world as one request finds it.
+struct Scene {
+    failure: Option<Failure>,
+    figures: Figures,
+    /// Deadlines by the clock of `date`.
+    notices: BTreeMap<String, Wall>,
+    key: String,
+    /// What signatures are held against.
+    clock: Wall,
+    /// Of the answer.
+    date: Wall,
+    /// Of the figures in it.
+    dated: Wall,
+}
+
+impl World {
+    fn key(&self) -> String {
+        format!("fake-secret-{}", self.rotations)
+    }
+
+    fn scene(&mut self, kind: Kind) -> Scene {
+        *self.requests.entry(kind).or_default() += 1;
+        let now = clock::now();
+        let (mut figures, mut notices) = (self.figures.clone(), self.notices.clone());
+        let [mut clock, mut date, mut dated] = [now; 3];
+        match self.failures.get(&kind) {
+            None => drop(self.last_good.insert(kind, now)),
+            Some((Failure::Skew(ahead), ..)) => [clock, date, dated] = [Wall(now.0 + ahead); 3],
+            Some((Failure::Zero, ..)) => figures.values_mut().for_each(|value| *value = 0),
+            Some((Failure::Revised, since, _)) => {
+                figures.values_mut().for_each(|value| *value += *value / 10);
+                dated = *self.last_good.get(&kind).unwrap_or(since);
+            }
+            Some((failure @ (Failure::Frozen(age) | Failure::Stuck(age)), since, then)) => {
+                figures.clone_from(then);
+                dated = Wall(since.0.saturating_sub_unsigned(age.0));
+                date = if matches!(failure, Failure::Frozen(_)) { dated } else { now };
+            }
+            Some(_) => {}
+        }
+        notices.values_mut().for_each(|deadline| deadline.0 += date.0 - now.0);
+        let failure = self.failures.get(&kind).map(|(failure, ..)| failure.clone());
+        Scene { failure, figures, notices, key: self.key(), clock, date, dated }
+    }
+}
+
+type Served = Response<http_body_util::combinators::BoxBody<Bytes, std::convert::Infallible>>;
+
+async fn serve(world: Arc<Mutex<World>>, request: Request<Incoming>) -> io::Result<Served> {
+    let (head, body) = request.into_parts();
+    let asked = Asked::new(head, body.collect().await.map_err(io::Error::other)?.to_bytes());
+    let asked = asked.ok_or_else(|| io::Error::other("no such kind"))?;
+    let scene = lock(&world).scene(asked.kind);
+    let (mut status, mut body) = answers::answer(&asked, &scene);
+    let mut response = Response::builder().header("date", http_date(scene.date));
+    match &scene.failure {
+        Some(Failure::Throttled(seconds)) => {
+            (status, body, response) = (429, "Too Many Requests".into(), response.header("retry-after", *seconds));
+        }
+        Some(Failure::ServerError) => (status, body) = (500, format!("{:?}", asked.head.headers)),
+        Some(Failure::Slow) => std::future::pending().await,
+        Some(Failure::Html) => (status, body) = (200, "<!DOCTYPE html><html><body>Please sign in</body></html>".into()),
+        Some(Failure::Huge) => body += &" ".repeat(33 << 20),
+        Some(Failure::Redirect(to)) => (status, response) = (307, response.header("location", to)),
+        Some(Failure::Edited(old, new)) => body = body.replace(old, new),
+        _ => {}
+    }
+    response = response.status(status).header("content-length", body.len());
+    let mut body = Bytes::from(body);
+    if scene.failure == Some(Failure::Truncated) {
+        body.truncate(body.len() / 2);
+        response = response.header("connection", "close");
+    }
+    // Mapped, it hides its length from hyper, which would not let the header lie.
+    response.body(Full::new(body).map_frame(|frame| frame).boxed()).map_err(io::Error::other)
+}

@@ -1,0 +1,291 @@
+//! What each provider would answer.
+
+use super::{Failure, Scene, http_date};
+use crate::clock::iso;
+use crate::decimal::{MILLI, show};
+use crate::kind::Kind;
+use crate::sigv4::{Credentials, Signed};
+use crate::trace::Measure;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use hyper::http::request::Parts;
+use reqwest::Url;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use tidegate_domain::{CarbonMethod, Millis, Wall};
+
+/// Status and body.
+type Reply = (u16, String);
+
+pub(super) struct Asked {
+    pub(super) kind: Kind,
+    pub(super) head: Parts,
+    body: Bytes,
+    /// Whose metadata service is asked.
+    endpoint: String,
+    /// Below the feed's URL.
+    path: String,
+    /// Of the query, or of a form.
+    pairs: BTreeMap<String, String>,
+}
+
+impl Asked {
+    pub(super) fn new(head: Parts, body: Bytes) -> Option<Self> {
+        let whole = head.uri.path().trim_start_matches('/');
+        let (kind, rest) = whole.split_once('/').unwrap_or((whole, ""));
+        let (endpoint, path) = rest.split_once("/~/").unwrap_or(("", rest));
+        let query = head.uri.query().or(std::str::from_utf8(&body).ok())?;
+        let pairs = Url::parse(&format!("http://fake/?{query}")).ok()?.query_pairs().into_owned().collect();
+        Some(Self { kind: Kind::named(kind)?, endpoint: endpoint.into(), path: path.into(), pairs, head, body })
+    }
+
+    fn header(&self, name: &str) -> &str {
+        self.head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("")
+    }
+
+    fn pair(&self, name: &str) -> &str {
+        self.pairs.get(name).map_or("", String::as_str)
+    }
+
+    /// The region for which it is signed, if rightly and within five minutes.
+    fn signed(&self, scene: &Scene, service: &str) -> Option<&str> {
+        let given = self.header("authorization");
+        let region = given.split('/').nth(2)?;
+        let headers = &between(given, "SignedHeaders=", ",").split(';').map(|name| (name, self.header(name))).collect();
+        let signed = Signed { method: "POST", path: self.head.uri.path(), query: "", headers, body: &self.body };
+        let who = Credentials { id: "FAKE", secret: &scene.key, session: None };
+        let [early, late] = [-300_000, 300_000].map(|ms| iso(Wall(scene.clock.0 + ms)).replace(['-', ':'], ""));
+        let timely = (early.as_str()..late.as_str()).contains(headers.get("x-amz-date")?);
+        let whole = headers.contains_key("host") && *headers.get("x-amz-security-token")? == format!("{}=", scene.key);
+        (timely && whole && given == signed.authorization(&who, region, service)).then_some(region)
+    }
+}
+
+fn between<'a>(text: &'a str, before: &str, after: &str) -> &'a str {
+    text.split_once(before).and_then(|(_, rest)| rest.split(after).next()).unwrap_or("")
+}
+
+/// `"#1.5#"` becomes the number 1.5, digit for digit.
+fn ok(body: &Value) -> Reply {
+    (200, body.to_string().replace("\"#", "").replace("#\"", ""))
+}
+
+fn number(value: i128) -> String {
+    format!("#{}#", show(value))
+}
+
+impl Scene {
+    fn figure(&self, measure: Measure, name: &str) -> Option<i128> {
+        self.figures.get(&(measure, name.to_owned())).copied()
+    }
+
+    /// Every list has two pages. The token needs escaping, as real ones do.
+    fn page<'a, T>(&self, all: &'a [T], token: &str) -> (&'a [T], Option<&'static str>) {
+        const NEXT: &str = "c2Vj+b25k/A==";
+        let (first, second) = all.split_at(all.len() / 2);
+        if token == NEXT && self.failure != Some(Failure::Endless) { (second, None) } else { (first, Some(NEXT)) }
+    }
+
+    fn datetime(&self) -> String {
+        iso(self.dated).replace('Z', &format!(".{:03}Z", self.dated.0 % 1000))
+    }
+
+    fn days_on(&self, days: i64) -> String {
+        iso(Wall(self.dated.0 + days * 86_400_000))
+    }
+}
+
+pub(super) fn answer(asked: &Asked, scene: &Scene) -> Reply {
+    let key = scene.key.as_str();
+    let (token, notice) = (format!("session-{key}"), scene.notices.get(&asked.endpoint).copied());
+    let with =
+        |header, value: &str, reply| if asked.header(header) == value { reply } else { (401, "Unauthorized".into()) };
+    let absent = || (404, "Not Found".into());
+    match (asked.kind, asked.head.method.as_str(), asked.path.as_str()) {
+        (Kind::AwsSpot, "POST", "") if asked.pair("Action") == "DescribeSpotPriceHistory" => aws_spot(asked, scene),
+        (Kind::AwsOnDemand, "POST", "") if asked.header("x-amz-target") == "AWSPriceListService.GetProducts" => {
+            aws_products(asked, scene)
+        }
+        (Kind::AzurePrices, "GET", "api/retail/prices") => azure_prices(asked, scene),
+        (Kind::GcpPrices, "GET", "v1/services/6F81-5844-456A/skus") => {
+            with("x-goog-api-key", key, gcp_skus(asked, scene))
+        }
+        (Kind::ElectricityMaps, "GET", "v3/carbon-intensity/latest") => {
+            with("auth-token", key, electricity_maps(asked, scene))
+        }
+        (Kind::WattTime, "GET", "login") => {
+            let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("fake:{key}")));
+            with("authorization", &basic, ok(&json!({"token": token})))
+        }
+        (Kind::WattTime, "GET", "v3/forecast") => {
+            with("authorization", &format!("Bearer {token}"), watttime(asked, scene))
+        }
+        (Kind::AwsNotices, "PUT", "latest/api/token")
+            if !asked.header("x-aws-ec2-metadata-token-ttl-seconds").is_empty() =>
+        {
+            (200, token)
+        }
+        (Kind::AwsNotices, "GET", "latest/meta-data/spot/instance-action") => {
+            let action = notice.map_or_else(absent, |end| ok(&json!({"action": "terminate", "time": iso(end)})));
+            with("x-aws-ec2-metadata-token", &token, action)
+        }
+        (Kind::AzureNotices, "GET", "metadata/instance/compute/name") => {
+            with("metadata", "true", (200, format!("vm_{}", asked.endpoint)))
+        }
+        (Kind::AzureNotices, "GET", "metadata/scheduledevents") => with("metadata", "true", azure_events(asked, scene)),
+        (Kind::GcpNotices, "GET", "computeMetadata/v1/instance/preempted") => {
+            with("metadata-flavor", "Google", (200, notice.map_or("FALSE", |_| "TRUE").into()))
+        }
+        (kind, "GET", "api/v1/query") if kind.is_prometheus() => {
+            with("authorization", &format!("Bearer {key}"), prometheus(asked, scene))
+        }
+        _ => absent(),
+    }
+}
+
+/// Three zones around the figure, last changed days ago, and older prices of two.
+fn aws_spot(asked: &Asked, scene: &Scene) -> Reply {
+    let Some(region) = asked.signed(scene, "ec2") else {
+        return (401, "<Response><Errors><Error><Code>AuthFailure</Code></Error></Errors></Response>".into());
+    };
+    let points =
+        |p: i128| [('b', p * 7, -9), ('a', p - p / 10, -2), ('b', p, -2), ('c', p + p / 10, -3), ('a', p * 5, -8)];
+    let item = |(zone, price, days)| {
+        format!(
+            "<item><instanceType>{}</instanceType><productDescription>Linux/UNIX</productDescription>\
+             <spotPrice>{}</spotPrice><timestamp>{}</timestamp><availabilityZone>{region}{zone}</availabilityZone></item>",
+            asked.pair("InstanceType.1"),
+            show(price),
+            scene.days_on(days)
+        )
+    };
+    let items: Vec<_> = scene.figure(Measure::Spot, region).into_iter().flat_map(points).map(item).collect();
+    let (items, next) = scene.page(&items, asked.pair("NextToken"));
+    let body = format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+         <DescribeSpotPriceHistoryResponse xmlns=\"http://ec2.amazonaws.com/doc/2016-11-15/\"><requestId>fake</requestId>\
+         <spotPriceHistorySet>{}</spotPriceHistorySet><nextToken>{}</nextToken></DescribeSpotPriceHistoryResponse>",
+        items.join("\n"),
+        next.unwrap_or("")
+    );
+    (200, body)
+}
+
+fn aws_products(asked: &Asked, scene: &Scene) -> Reply {
+    if asked.signed(scene, "pricing") != Some("us-east-1") {
+        return (400, json!({"__type": "InvalidSignatureException"}).to_string());
+    }
+    let request: Value = serde_json::from_slice(&asked.body).unwrap_or_default();
+    let filter = request["Filters"].as_array().into_iter().flatten().find(|filter| filter["Field"] == "regionCode");
+    let region = filter.and_then(|filter| filter["Value"].as_str()).unwrap_or("");
+    let term = |unit, price| json!({"SKU.TERM": {"priceDimensions": {"SKU.TERM.RATE": {"unit": unit, "pricePerUnit": {"USD": show(price)}}}}});
+    let product = |(market, price)| {
+        let terms = json!({"OnDemand": term("Hrs", price), "Reserved": term("Quantity", price * 5000)});
+        json!({"product": {"attributes": {"regionCode": region, "marketoption": market}}, "terms": terms}).to_string()
+    };
+    let price = scene.figure(Measure::OnDemand, region);
+    let all: Vec<_> =
+        price.into_iter().flat_map(|price| [("CapacityBlock", 0), ("OnDemand", price)]).map(product).collect();
+    let (products, next) = scene.page(&all, request["NextToken"].as_str().unwrap_or(""));
+    ok(&json!({"FormatVersion": "aws_v1", "PriceList": products, "NextToken": next}))
+}
+
+fn azure_prices(asked: &Asked, scene: &Scene) -> Reply {
+    let filter = asked.pair("$filter");
+    let [region, machine] = ["armRegionName eq '", "armSkuName eq '"].map(|field| between(filter, field, "'"));
+    let mut all = Vec::new();
+    for (measure, sold) in [(Measure::OnDemand, ""), (Measure::Spot, " Spot")] {
+        let Some(price) = scene.figure(measure, region) else { continue };
+        for (system, sold, price, days) in [
+            (" Windows", sold, price * 2, -10),
+            ("", " Low Priority", price / 5, -10),
+            ("", sold, price, -20),
+            ("", sold, price * 4, -50),
+            ("", sold, price * 6, 10),
+        ] {
+            all.push(json!({
+                "currencyCode": "USD", "retailPrice": number(price), "unitPrice": number(price), "unitOfMeasure": "1 Hour",
+                "armRegionName": region, "armSkuName": machine, "skuName": format!("{machine}{sold}"),
+                "productName": format!("Virtual Machines Dsv5 Series{system}"), "serviceName": "Virtual Machines",
+                "effectiveStartDate": scene.days_on(days), "type": "Consumption", "isPrimaryMeterRegion": true,
+            }));
+        }
+    }
+    let (items, next) = scene.page(&all, asked.pair("$skip"));
+    let here = format!("http://{}{}", asked.header("host"), asked.head.uri.path());
+    let link = next.and_then(|next| Url::parse_with_params(&here, [("$filter", filter), ("$skip", next)]).ok());
+    ok(&json!({"BillingCurrency": "USD", "Items": items, "NextPageLink": link.map(String::from), "Count": items.len()}))
+}
+
+/// The figure is that of 2 cores and 8 GiB of N2.
+fn gcp_skus(asked: &Asked, scene: &Scene) -> Reply {
+    let mut all = Vec::new();
+    for ((measure, region), price) in &scene.figures {
+        let (usage, sold) = match measure {
+            Measure::OnDemand => ("OnDemand", ""),
+            Measure::Spot => ("Preemptible", "Spot Preemptible "),
+            _ => continue,
+        };
+        let (whole, ram) = (price / 1000, price / 32_000);
+        for (what, unit, nanos) in [
+            ("N2 Custom Instance Core", "h", whole),
+            ("N2 Instance Core", "h", whole / 2 - 4 * ram),
+            ("N2 Instance Ram", "GiBy.h", ram),
+            ("N2D AMD Instance Ram", "GiBy.h", whole),
+        ] {
+            let (units, nanos) = ((nanos / 1_000_000_000).to_string(), (nanos % 1_000_000_000) as i32);
+            let rate =
+                json!({"startUsageAmount": 0, "unitPrice": {"currencyCode": "USD", "units": units, "nanos": nanos}});
+            all.push(json!({
+                "description": format!("{sold}{what} running in {region}"), "serviceRegions": [region],
+                "category": {"resourceFamily": "Compute", "usageType": usage},
+                "pricingInfo": [{"pricingExpression": {"usageUnit": unit, "tieredRates": [rate]}}],
+            }));
+        }
+    }
+    let (skus, next) = scene.page(&all, asked.pair("pageToken"));
+    ok(&json!({"skus": skus, "nextPageToken": next.unwrap_or("")}))
+}
+
+fn electricity_maps(asked: &Asked, scene: &Scene) -> Reply {
+    let (factor, method) = match asked.pair("emissionFactorType") {
+        "direct" => ("direct", CarbonMethod::AverageDirect),
+        _ => ("lifecycle", CarbonMethod::AverageLifecycle),
+    };
+    let zone = asked.pair("zone");
+    ok(&json!({
+        "zone": zone, "carbonIntensity": scene.figure(Measure::Carbon(method), zone).map(number),
+        "datetime": scene.datetime(), "updatedAt": iso(scene.date), "emissionFactorType": factor,
+        "isEstimated": scene.failure != Some(Failure::Revised),
+    }))
+}
+
+fn watttime(asked: &Asked, scene: &Scene) -> Reply {
+    let (region, at) = (asked.pair("region"), scene.datetime().replace('Z', "+00:00"));
+    // Pounds in a kilogram: not the poller's constant, so that each checks the other.
+    let point = |grams: i128| json!({"point_time": at, "value": number(grams * 2_204_622_621_849 / 1_000_000_000_000)});
+    let data = scene.figure(Measure::Carbon(CarbonMethod::Marginal), region).map(point);
+    let meta = json!({"region": region, "signal_type": asked.pair("signal_type"), "units": "lbs_co2_per_mwh"});
+    ok(&json!({"data": data.as_slice(), "meta": meta}))
+}
+
+/// Every machine's notices, and two events of its own that are none.
+fn azure_events(asked: &Asked, scene: &Scene) -> Reply {
+    let own = [("Freeze", &asked.endpoint, scene.date), ("Redeploy", &asked.endpoint, scene.date + Millis(86_400_000))];
+    let all = own.into_iter().chain(scene.notices.iter().map(|(endpoint, end)| ("Preempt", endpoint, *end)));
+    let event = |(sort, endpoint, end): (&str, &String, Wall)| {
+        let (status, from) = if end > scene.date { ("Scheduled", http_date(end)) } else { ("Started", String::new()) };
+        json!({
+            "EventId": format!("{sort}-{endpoint}"), "EventType": sort, "ResourceType": "VirtualMachine",
+            "Resources": [format!("vm_{endpoint}")], "EventStatus": status, "NotBefore": from,
+        })
+    };
+    ok(&json!({"DocumentIncarnation": scene.notices.len(), "Events": all.map(event).collect::<Vec<_>>()}))
+}
+
+fn prometheus(asked: &Asked, scene: &Scene) -> Reply {
+    let measure = if asked.kind == Kind::PrometheusDemand { Measure::Demand } else { Measure::Available };
+    let series = |value| json!({"metric": {}, "value": [number(i128::from(scene.dated.0) * MILLI), show(value)]});
+    let result = scene.figure(measure, between(asked.pair("query"), "of=\"", "\"")).map(series);
+    ok(&json!({"status": "success", "data": {"resultType": "vector", "result": result.as_slice()}}))
+}

@@ -1,0 +1,97 @@
+//! Cost records, and their columns in FOCUS 1.0 (FinOps Open Cost and Usage Specification).
+
+use crate::trace::cell;
+use crate::{clock, decimal};
+use std::io::{self, Write};
+use tidegate_domain::{PicoDollars, RegionName, Term, Wall};
+
+/// What one term cost for one class in one region over one period, by the model: no bill is read.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CostRecord {
+    /// The period's first moment.
+    pub start: Wall,
+    /// The first moment after it.
+    pub end: Wall,
+    /// `payroll`.
+    pub service: String,
+    /// `eu`.
+    pub class: String,
+    /// Where.
+    pub region: RegionName,
+    /// For what.
+    pub term: Term,
+    /// Of the whole period.
+    pub cost: PicoDollars,
+}
+
+const COLUMNS: &str = "BillingAccountId,BillingAccountName,BillingCurrency,BillingPeriodStart,BillingPeriodEnd,\
+    ChargePeriodStart,ChargePeriodEnd,ChargeCategory,ChargeClass,ChargeFrequency,ChargeDescription,\
+    BilledCost,EffectiveCost,ListCost,ContractedCost,PricingQuantity,PricingUnit,ProviderName,PublisherName,\
+    InvoiceIssuerName,RegionId,RegionName,ServiceCategory,ServiceName,ResourceId,ResourceName,x_Service,x_Class,x_Term,\
+    x_WeighedCost";
+
+impl CostRecord {
+    pub(crate) fn row(&self) -> String {
+        let Self { start, end, service, class, region, term, cost } = self;
+        format!(
+            "{},{},{},{},{region},{},{}",
+            start.0,
+            end.0,
+            cell(service),
+            cell(class),
+            term.word(),
+            decimal::show(cost.0)
+        )
+    }
+
+    pub(crate) fn from_row(row: &str) -> Option<Self> {
+        let [start, end, service, class, region, term, cost] = row.split(',').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        Some(Self {
+            start: Wall(start.parse().ok()?),
+            end: Wall(end.parse().ok()?),
+            service: service.into(),
+            class: class.into(),
+            region: RegionName::new(region).ok()?,
+            term: Term::ALL.into_iter().find(|one| one.word() == term)?,
+            cost: PicoDollars(decimal::parse(cost)?),
+        })
+    }
+
+    fn focus(&self) -> String {
+        let begun = clock::civil(self.start);
+        let month = begun.year() * 12 + i32::from(u8::from(begun.month())) - 1;
+        let [first, next] = [month, month + 1].map(|m| format!("{:04}-{:02}-01T00:00:00Z", m / 12, m % 12 + 1));
+        let (start, end) = (clock::iso(self.start), clock::iso(self.end));
+        let hours = decimal::show(i128::from((self.end - self.start).0) * decimal::ONE / 3_600_000);
+        let weighed = decimal::show(self.cost.0);
+        let billed = if self.term.is_billed() { weighed.as_str() } else { "0" };
+        let category = match self.term {
+            Term::Compute | Term::DoubleRunning => "Compute",
+            Term::Egress | Term::Nat | Term::Dns => "Networking",
+            Term::Replication => "Databases",
+            Term::Snapshots => "Storage",
+            Term::Migration => "Migration",
+            Term::Carbon | Term::Latency => "Other",
+        };
+        let (service, class, term) = (cell(&self.service), cell(&self.class), self.term.word());
+        let RegionName { provider, region } = &self.region;
+        format!(
+            "tidegate,Tidegate,USD,{first},{next},{start},{end},Usage,,Usage-Based,Modelled {term} of {service}/{class},\
+             {billed},{billed},{billed},{billed},{hours},Hours,{provider},{provider},{provider},{region},{region},\
+             {category},{term},{service}/{class},{service}/{class},{service},{class},{term},{weighed}"
+        )
+    }
+}
+
+/// Writes CSV in the columns of FOCUS 1.0, in exact dollars. Carbon and latency, for which nobody sends a bill, are 0 in
+/// its cost columns; `x_WeighedCost` holds every term.
+///
+/// # Errors
+/// Those of `out`.
+pub fn write_focus(mut out: impl Write, records: &[CostRecord]) -> io::Result<()> {
+    writeln!(out, "{COLUMNS}")?;
+    records.iter().try_for_each(|record| writeln!(out, "{}", record.focus()))?;
+    out.flush()
+}

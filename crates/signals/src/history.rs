@@ -1,0 +1,188 @@
+//! What was read and what it cost, kept on disk or in Prometheus. Whoever records never waits for either.
+
+mod remote;
+mod ring;
+
+pub use ring::RingReader;
+
+use crate::clock;
+use crate::focus::CostRecord;
+use crate::http::back_off;
+use crate::settings::{HistorySettings, Place};
+use crate::trouble::{Cause, Trouble, lock};
+use remote::Remote;
+use ring::Ring;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tidegate_domain::{PicoDollars, Reading, Wall};
+use tokio::sync::{mpsc, watch};
+
+/// Records that may wait; what comes beyond them is dropped and counted.
+const QUEUE: usize = 500_000;
+/// Records of one write.
+const BATCH: usize = 1000;
+
+#[derive(Debug)]
+enum Entry {
+    Reading(Reading),
+    Cost(CostRecord),
+}
+
+/// How keeping fares, in records since the start.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HistoryStatus {
+    /// Synced to disk, or acknowledged.
+    pub written: u64,
+    /// In memory only.
+    pub waiting: u64,
+    /// Lost: too many waited, or their write was refused for good.
+    pub dropped: u64,
+    /// The last write failed.
+    pub failing: bool,
+    /// The last trouble, mended or not.
+    pub last_error: Option<(Wall, Trouble)>,
+}
+
+#[derive(Debug, Clone)]
+enum Keeper {
+    Disk(Arc<Mutex<Ring>>, RingReader),
+    Remote(Arc<Remote>),
+}
+
+/// A handle on the history; clones share it.
+#[derive(Debug, Clone)]
+pub struct History {
+    keeper: Keeper,
+    queue: mpsc::Sender<Entry>,
+    status: watch::Sender<HistoryStatus>,
+}
+
+impl History {
+    /// Opens it and starts its writer on the current tokio runtime. `directory` is the ring's where the settings name
+    /// none; `server` tells this writer's series from its peers' in Prometheus.
+    ///
+    /// # Errors
+    /// The directory cannot be made or has another writer; TLS cannot be set up.
+    pub fn open(settings: &HistorySettings, directory: &Path, server: &str) -> Result<Self, Trouble> {
+        let keeper = match &settings.0 {
+            Place::Disk { directory: named, bytes } => {
+                let directory = named.as_deref().unwrap_or(directory);
+                Keeper::Disk(Arc::new(Mutex::new(Ring::open(directory, *bytes)?)), RingReader::new(directory))
+            }
+            Place::Prometheus(place) => Keeper::Remote(Arc::new(Remote::new(place, server)?)),
+        };
+        let (queue, entries) = mpsc::channel(QUEUE);
+        let status = watch::Sender::new(HistoryStatus::default());
+        tokio::spawn(write(keeper.clone(), entries, status.clone()));
+        Ok(Self { keeper, queue, status })
+    }
+
+    /// Queues readings and returns at once.
+    pub fn record_readings(&self, readings: &[Reading]) {
+        self.record(readings.iter().cloned().map(Entry::Reading));
+    }
+
+    /// Queues cost records and returns at once. Hand in a period once, whole, when it has ended: records of one call that
+    /// differ in nothing but cost are summed, and one that equals an earlier call's is taken for a repetition.
+    pub fn record_costs(&self, records: &[CostRecord]) {
+        let mut sums = BTreeMap::<_, PicoDollars>::new();
+        for record in records {
+            *sums.entry(CostRecord { cost: PicoDollars::ZERO, ..record.clone() }).or_default() += record.cost;
+        }
+        self.record(sums.into_iter().map(|(record, cost)| Entry::Cost(CostRecord { cost, ..record })));
+    }
+
+    fn record(&self, entries: impl Iterator<Item = Entry>) {
+        self.status.send_modify(|status| {
+            for entry in entries {
+                match self.queue.try_send(entry) {
+                    Ok(()) => status.waiting += 1,
+                    Err(_) => status.dropped += 1,
+                }
+            }
+        });
+    }
+
+    /// Waits until nothing waits.
+    ///
+    /// # Errors
+    /// At once while writing fails; it is tried on.
+    pub async fn flush(&self) -> Result<(), Trouble> {
+        let mut changes = self.status.subscribe();
+        let status = changes.wait_for(|status| status.waiting == 0 || status.failing).await;
+        let error = status.ok().filter(|status| status.failing).and_then(|status| status.last_error.clone());
+        error.map_or(Ok(()), |(_, trouble)| Err(trouble))
+    }
+
+    /// For the API and metrics.
+    #[must_use]
+    pub fn status(&self) -> HistoryStatus {
+        self.status.borrow().clone()
+    }
+
+    /// The written readings with `from <= available_at < to`, in that order.
+    ///
+    /// # Errors
+    /// The disk or the query API fails; of Prometheus, more than 400 days are asked.
+    pub async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<Reading>, Trouble> {
+        match self.keeper.clone() {
+            Keeper::Disk(_, reader) => aside(move || reader.readings(from, to)).await,
+            Keeper::Remote(remote) => remote.readings(from, to).await,
+        }
+    }
+
+    /// The written cost records with `from < end <= to`, sorted: spans that meet count each once.
+    ///
+    /// # Errors
+    /// As [`readings`](Self::readings).
+    pub async fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, Trouble> {
+        match self.keeper.clone() {
+            Keeper::Disk(_, reader) => aside(move || reader.costs(from, to)).await,
+            Keeper::Remote(remote) => remote.costs(from, to).await,
+        }
+    }
+}
+
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T, Trouble> + Send + 'static) -> Result<T, Trouble> {
+    tokio::task::spawn_blocking(work).await.map_err(|e| Cause::Disk.says(format!("history: {e}"), "try again"))?
+}
+
+async fn write(keeper: Keeper, mut queue: mpsc::Receiver<Entry>, status: watch::Sender<HistoryStatus>) {
+    let mut taken = Vec::new();
+    while queue.recv_many(&mut taken, BATCH).await > 0 {
+        let entries = Arc::new(std::mem::take(&mut taken));
+        for failures in 1.. {
+            let (count, entries) = (entries.len() as u64, entries.clone());
+            let result = match keeper.clone() {
+                Keeper::Disk(ring, _) => aside(move || lock(&ring).append(&entries)).await,
+                Keeper::Remote(remote) => remote.append(&entries).await,
+            };
+            let again = result.as_ref().is_err_and(|trouble| trouble.cause != Cause::Refused) && !queue.is_closed();
+            status.send_modify(|status| status.note(result, if again { 0 } else { count }));
+            if !again {
+                break;
+            }
+            tokio::time::sleep(back_off(failures, Duration::from_millis(200), Duration::from_secs(30))).await;
+        }
+    }
+}
+
+impl HistoryStatus {
+    /// `settled` records wait no longer.
+    fn note(&mut self, result: Result<(), Trouble>, settled: u64) {
+        let was_failing = std::mem::replace(&mut self.failing, result.is_err());
+        self.waiting -= settled;
+        match result {
+            Ok(()) => self.written += settled,
+            Err(trouble) => {
+                if !was_failing {
+                    tracing::warn!(%trouble, "history is not written");
+                }
+                self.dropped += settled;
+                self.last_error = Some((clock::now(), trouble));
+            }
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! History as series: Remote Write 1.0 in, raw samples of the query API out.
+//!
+//! A record is a sample of its value, and one of each of its other times. Samples are floats: 15 digits come back exactly.
+
+use super::Entry;
+use crate::focus::CostRecord;
+use crate::http::{Http, below};
+use crate::settings::RemotePlace;
+use crate::shapes::prometheus::{self, WHOLE};
+use crate::trouble::{Cause, Trouble, malformed};
+use crate::{clock, decimal, trace};
+use prost::Message;
+use reqwest::Method;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tidegate_domain::{Reading, Wall};
+
+const READING: [&str; 3] =
+    ["tidegate_history_reading", "tidegate_history_reading_at_ms", "tidegate_history_reading_fresh_until_ms"];
+const COST: [&str; 2] = ["tidegate_history_cost_dollars", "tidegate_history_cost_start_ms"];
+const DAY: i64 = 86_400_000;
+/// Of one query.
+const WINDOW: i64 = DAY / 4;
+
+#[derive(Message)]
+struct WriteRequest {
+    #[prost(message, repeated, tag = "1")]
+    timeseries: Vec<TimeSeries>,
+}
+
+#[derive(Message)]
+struct TimeSeries {
+    #[prost(message, repeated, tag = "1")]
+    labels: Vec<Label>,
+    #[prost(message, repeated, tag = "2")]
+    samples: Vec<Sample>,
+}
+
+#[derive(Message)]
+struct Label {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    value: String,
+}
+
+#[derive(Message)]
+struct Sample {
+    #[prost(double, tag = "1")]
+    value: f64,
+    #[prost(int64, tag = "2")]
+    timestamp: i64,
+}
+
+type Labels = BTreeMap<String, String>;
+
+#[derive(Deserialize)]
+struct Range {
+    metric: Labels,
+    values: Vec<prometheus::Sample>,
+}
+
+#[derive(Debug)]
+pub(super) struct Remote {
+    place: RemotePlace,
+    server: String,
+    writer: Http,
+    reader: Http,
+}
+
+impl Remote {
+    pub(super) fn new(place: &RemotePlace, server: &str) -> Result<Self, Trouble> {
+        let http = |url| Http::new(url, &place.access, 128 << 20, Duration::from_secs(60));
+        Ok(Self {
+            place: place.clone(),
+            server: server.into(),
+            writer: http(&place.write)?,
+            reader: http(&place.query)?,
+        })
+    }
+
+    /// Labels by name and samples by time, as the protocol demands.
+    fn encode(&self, entries: &[Entry]) -> Vec<u8> {
+        let mut series = BTreeMap::<Labels, BTreeMap<i64, f64>>::new();
+        let mut put = |names: &[&str], own: &[(&str, &str)], at: Wall, values: &[f64]| {
+            for (name, value) in names.iter().zip(values) {
+                let common = [("__name__", *name), ("history", &self.place.name), ("server", &self.server)];
+                let labels = common.iter().chain(own).filter(|(_, value)| !value.is_empty());
+                let labels = labels.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+                series.entry(labels).or_default().insert(at.0, *value);
+            }
+        };
+        // By way of text: the nearest float is printed as the same digits again.
+        let float = |value| decimal::show(value).parse().unwrap_or(f64::NAN);
+        for entry in entries {
+            match entry {
+                Entry::Reading(reading) => {
+                    let (subject, (measure, value)) = trace::parts(&reading.fact);
+                    let values = [float(value), reading.at.0 as f64, reading.fresh_until.0 as f64];
+                    put(&READING, &[("subject", &subject), ("signal", measure.word())], reading.available_at, &values);
+                }
+                Entry::Cost(CostRecord { start, end, service, class, region, term, cost }) => {
+                    let region = region.to_string();
+                    let own = [("term", term.word()), ("service", service), ("class", class), ("region", &region)];
+                    put(&COST, &own, *end, &[float(cost.0), start.0 as f64]);
+                }
+            }
+        }
+        let timeseries = series.into_iter().map(|(labels, samples)| TimeSeries {
+            labels: labels.into_iter().map(|(name, value)| Label { name, value }).collect(),
+            samples: samples.into_iter().map(|(timestamp, value)| Sample { value, timestamp }).collect(),
+        });
+        WriteRequest { timeseries: timeseries.collect() }.encode_to_vec()
+    }
+
+    pub(super) async fn append(&self, entries: &[Entry]) -> Result<(), Trouble> {
+        let body = snap::raw::Encoder::new().compress_vec(&self.encode(entries));
+        let request = (self.writer.prometheus(Method::POST, self.place.write.clone()).await?)
+            .header("content-type", "application/x-protobuf")
+            .header("content-encoding", "snappy")
+            .header("x-prometheus-remote-write-version", "0.1.0")
+            .body(body.map_err(|e| Cause::Refused.says(e.to_string(), "shorten the names"))?);
+        let fix = "check `writeUrl`, --web.enable-remote-write-receiver, and the clocks: old samples are refused";
+        match self.writer.send(request).await?.good() {
+            Err(trouble) if trouble.cause == Cause::Refused => Err(Cause::Refused.says(trouble.what, fix)),
+            other => other.map(drop),
+        }
+    }
+
+    /// The records of all servers with `from <= time < to`, by time.
+    async fn records<T, const N: usize>(
+        &self,
+        names: [&str; N],
+        (from, to): (i64, i64),
+        read: fn(i64, &Labels, [String; N]) -> Option<T>,
+    ) -> Result<Vec<T>, Trouble> {
+        let to = to.min(clock::now().0 + DAY);
+        if to.saturating_sub(from) > 400 * DAY {
+            return Err(Cause::Refused.says("more than 400 days of history are asked", "name a later start"));
+        }
+        let mut all = Vec::new();
+        for start in (from..to).step_by(WINDOW as usize) {
+            let end = to.min(start + WINDOW);
+            // A second more at each end: whether a range holds its first moment depends on the version.
+            let span = (end - start) / 1000 + 3;
+            let query = format!("{{__name__=~\"{}\",history=\"{}\"}}[{span}s]", names.join("|"), self.place.name);
+            let time = (end / 1000 + 1).to_string();
+            let url = below(&self.place.query, "api/v1/query", &[("query", &query), ("time", &time), WHOLE]);
+            let answer = self.reader.send(self.reader.prometheus(Method::GET, url).await?).await?.good()?;
+            let mut ranges: Vec<Range> = prometheus::result(&answer)?;
+            let mut joined = BTreeMap::<(i64, &Labels), [String; N]>::new();
+            for Range { metric, values } in &mut ranges {
+                let name = metric.remove("__name__").unwrap_or_default();
+                let Some(part) = names.iter().position(|one| *one == name) else { continue };
+                for sample in values.drain(..) {
+                    let parts = joined.entry((sample.at()?.0, &*metric)).or_insert([const { String::new() }; N]);
+                    parts[part] = sample.1;
+                }
+            }
+            // A record with a part missing is on its way in.
+            joined.retain(|(at, _), parts| (start..end).contains(at) && parts.iter().all(|part| !part.is_empty()));
+            for ((at, labels), parts) in joined {
+                all.push(
+                    read(at, labels, parts)
+                        .ok_or_else(|| malformed(format!("a series of {} is not ours", names[0])))?,
+                );
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<Reading>, Trouble> {
+        self.records(READING, (from.0, to.0), |came, labels, [value, at, until]| {
+            trace::from_row(&format!(
+                "{at},{came},{until},{},{},{value}",
+                labels.get("subject")?,
+                labels.get("signal")?
+            ))
+        })
+        .await
+    }
+
+    pub(super) async fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, Trouble> {
+        let all =
+            self.records(COST, (from.0.saturating_add(1), to.0.saturating_add(1)), |end, labels, [cost, start]| {
+                let names =
+                    ["service", "class", "region", "term"].map(|key| trace::cell(labels.get(key).map_or("", |v| v)));
+                CostRecord::from_row(&format!("{start},{end},{},{cost}", names.join(",")))
+            });
+        let mut all = all.await?;
+        all.sort();
+        all.dedup();
+        Ok(all)
+    }
+}

@@ -1,0 +1,198 @@
+//! The ring on disk: `readings/HOUR.v1` and `costs/HOUR.v1`, lines of `CRC-32 ROW`.
+//!
+//! Files are only appended to and removed whole, and each line vouches for itself. So a reader needs no lock, and a torn
+//! write costs its own line alone. What is written twice, by a write that was tried again, is read once.
+
+use super::Entry;
+use crate::focus::CostRecord;
+use crate::trace;
+use crate::trouble::{Cause, Trouble};
+use std::collections::{BTreeMap, HashSet};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use tidegate_domain::{Reading, Wall};
+
+const READINGS: &str = "readings";
+const COSTS: &str = "costs";
+
+fn hour(at: Wall) -> i64 {
+    at.0.div_euclid(3_600_000)
+}
+
+fn file_of(directory: &Path, hour: i64) -> PathBuf {
+    directory.join(format!("{hour}.v1"))
+}
+
+fn line(row: &str) -> String {
+    format!("{:08x} {row}\n", crc32fast::hash(row.as_bytes()))
+}
+
+fn checked(line: &[u8]) -> Option<&str> {
+    let (sum, row) = std::str::from_utf8(line).ok()?.split_once(' ')?;
+    (u32::from_str_radix(sum, 16).ok()? == crc32fast::hash(row.as_bytes())).then_some(row)
+}
+
+fn failed(path: &Path) -> impl Fn(io::Error) -> Trouble {
+    move |error| {
+        let fix = match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "make room on that disk, or lower `maxSize`",
+            _ => "check that this is the history's directory, and whose it is",
+        };
+        Cause::Disk.says(format!("{}: {error}", path.display()), fix)
+    }
+}
+
+/// Bytes by hour.
+fn sizes(directory: &Path) -> Result<BTreeMap<i64, u64>, Trouble> {
+    let mut sizes = BTreeMap::new();
+    for entry in fs::read_dir(directory).map_err(failed(directory))? {
+        let entry = entry.map_err(failed(directory))?;
+        if let Some(hour) = entry.file_name().to_str().and_then(|name| name.strip_suffix(".v1")?.parse().ok()) {
+            sizes.insert(hour, entry.metadata().map_or(0, |about| about.len()));
+        }
+    }
+    Ok(sizes)
+}
+
+/// The writer. Readings and costs have half of the room each, so that neither pushes the other out.
+#[derive(Debug)]
+pub(super) struct Ring {
+    halves: [Half; 2],
+    _lock: File,
+}
+
+#[derive(Debug)]
+struct Half {
+    directory: PathBuf,
+    room: u64,
+    sizes: BTreeMap<i64, u64>,
+}
+
+impl Ring {
+    pub(super) fn open(directory: &Path, bytes: u64) -> Result<Self, Trouble> {
+        fs::create_dir_all(directory).map_err(failed(directory))?;
+        let lock = File::create(directory.join("lock")).map_err(failed(directory))?;
+        lock.try_lock().map_err(|error| match error {
+            fs::TryLockError::Error(error) => failed(directory)(error),
+            fs::TryLockError::WouldBlock => {
+                Cause::Disk.says(format!("{} has a writer already", directory.display()), "give each server its own")
+            }
+        })?;
+        let half = |name| {
+            let directory = directory.join(name);
+            fs::create_dir_all(&directory).map_err(failed(&directory))?;
+            Ok::<_, Trouble>(Half { sizes: sizes(&directory)?, directory, room: bytes / 2 })
+        };
+        Ok(Self { halves: [half(READINGS)?, half(COSTS)?], _lock: lock })
+    }
+
+    pub(super) fn append(&mut self, entries: &[Entry]) -> Result<(), Trouble> {
+        let mut texts = BTreeMap::<(usize, i64), String>::new();
+        for entry in entries {
+            let (half, at, row) = match entry {
+                Entry::Reading(reading) => (0, reading.available_at, trace::row(reading)),
+                Entry::Cost(record) => (1, record.end, record.row()),
+            };
+            texts.entry((half, hour(at))).or_default().push_str(&line(&row));
+        }
+        // All are tried: a half that is full does not stop the other.
+        let results: Vec<_> = texts.iter().map(|((half, hour), text)| self.halves[*half].append(*hour, text)).collect();
+        results.into_iter().collect()
+    }
+}
+
+impl Half {
+    fn append(&mut self, hour: i64, text: &str) -> Result<(), Trouble> {
+        let path = file_of(&self.directory, hour);
+        // With the byte that may have to end a torn line.
+        let needed = text.len() as u64 + 1;
+        if self.sizes.get(&hour).unwrap_or(&0) + needed > self.room {
+            return Err(Cause::Refused.says(format!("{} alone would fill the ring", path.display()), "raise `maxSize`"));
+        }
+        while self.sizes.values().sum::<u64>() + needed > self.room
+            && let Some(oldest) = self.sizes.keys().copied().find(|other| *other != hour)
+        {
+            match fs::remove_file(file_of(&self.directory, oldest)) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(&self.directory)(error)),
+                _ => self.sizes.remove(&oldest),
+            };
+        }
+        let written = self.write(&path, text);
+        self.sizes.insert(hour, fs::metadata(&path).map_or(0, |about| about.len()));
+        written.map_err(failed(&path))
+    }
+
+    fn write(&self, path: &Path, text: &str) -> io::Result<()> {
+        let mut file = File::options().read(true).append(true).create(true).open(path)?;
+        let mut last = *b"\n";
+        match file.metadata()?.len() {
+            0 => File::open(&self.directory)?.sync_all()?,
+            length => file.read_exact_at(&mut last, length - 1)?,
+        }
+        if last != *b"\n" {
+            file.write_all(b"\n")?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_data()
+    }
+}
+
+/// Reads a ring, whether or not a server writes to it. It blocks, and changes nothing.
+#[derive(Debug, Clone)]
+pub struct RingReader(PathBuf);
+
+impl RingReader {
+    /// Of the history's directory.
+    #[must_use]
+    pub fn new(directory: &Path) -> Self {
+        Self(directory.into())
+    }
+
+    /// As [`History::readings`](crate::History::readings). Damaged lines are left out, with a warning in the log.
+    ///
+    /// # Errors
+    /// The directory is no ring, or cannot be read.
+    pub fn readings(&self, from: Wall, to: Wall) -> Result<Vec<Reading>, Trouble> {
+        let mut all = self.rows(READINGS, from, to, trace::from_row)?;
+        all.retain(|reading| (from..to).contains(&reading.available_at));
+        all.sort_by_key(|reading| reading.available_at);
+        Ok(all)
+    }
+
+    /// As [`History::costs`](crate::History::costs).
+    ///
+    /// # Errors
+    /// The directory is no ring, or cannot be read.
+    pub fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, Trouble> {
+        let mut all = self.rows(COSTS, from, to, CostRecord::from_row)?;
+        all.retain(|record| from < record.end && record.end <= to);
+        all.sort();
+        Ok(all)
+    }
+
+    fn rows<T>(&self, half: &str, from: Wall, to: Wall, read: fn(&str) -> Option<T>) -> Result<Vec<T>, Trouble> {
+        let (directory, mut all) = (self.0.join(half), Vec::new());
+        for at in sizes(&directory)?.into_keys().filter(|at| (hour(from)..=hour(to)).contains(at)) {
+            let path = file_of(&directory, at);
+            let bytes = match fs::read(&path) {
+                // The ring has turned meanwhile.
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                other => other.map_err(failed(&path))?,
+            };
+            let (mut seen, mut damaged) = (HashSet::new(), 0);
+            let lines = bytes.split_inclusive(|byte| *byte == b'\n').filter_map(|line| line.strip_suffix(b"\n"));
+            for line in lines.filter(|line| seen.insert(*line)) {
+                match checked(line).and_then(read) {
+                    Some(record) => all.push(record),
+                    None => damaged += 1,
+                }
+            }
+            if damaged > 0 {
+                tracing::warn!(file = %path.display(), damaged, "lines of history are left out");
+            }
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,212 @@
+//! The one way out: paced, bounded in time and size, and never redirected, since a key would follow.
+
+use crate::trouble::{Cause, Trouble, lock, malformed};
+use crate::{clock, secret};
+use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
+use serde::Deserialize;
+use std::error::Error;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::time::Duration;
+use tidegate_domain::{Millis, Wall};
+use tokio::time::Instant;
+
+/// How a provider is called.
+#[derive(Debug, Clone)]
+pub(crate) struct Access {
+    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) tenant: Option<String>,
+    pub(crate) timeout: Duration,
+    pub(crate) per_minute: u32,
+}
+
+/// Shared by all who count against one rate limit.
+#[derive(Debug)]
+pub(crate) struct Http {
+    client: Client,
+    access: Access,
+    body_max: usize,
+    pause_max: Duration,
+    /// No request before this.
+    next: Mutex<Instant>,
+    queue: tokio::sync::Mutex<()>,
+}
+
+pub(crate) struct Answer {
+    pub(crate) status: StatusCode,
+    pub(crate) date: Option<Wall>,
+    pub(crate) age: Millis,
+    /// When its head came.
+    pub(crate) came: Wall,
+    pub(crate) body: Vec<u8>,
+}
+
+pub(crate) fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default();
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// `path` below `base`, with the pairs that have a value.
+pub(crate) fn below(base: &Url, path: &str, query: &[(&str, &str)]) -> Url {
+    let mut url = base.clone();
+    url.set_path(&format!("{}/{path}", base.path().trim_end_matches('/')));
+    for (key, value) in query.iter().filter(|(_, value)| !value.is_empty()) {
+        url.query_pairs_mut().append_pair(key, value);
+    }
+    url
+}
+
+/// After so many failures in a row: doubling from `first` to `most`, less up to a half by chance.
+pub(crate) fn back_off(failures: u32, first: Duration, most: Duration) -> Duration {
+    first.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(most) * fastrand::u32(500..=1000) / 1000
+}
+
+fn failed(error: reqwest::Error) -> Trouble {
+    if error.is_timeout() {
+        return Cause::Slow
+            .says("no whole answer came in time", "if it lasts, check the way there, or raise `timeout`");
+    }
+    if error.is_body() || error.is_decode() {
+        return malformed("the answer was cut off");
+    }
+    let host = error.url().map_or("the provider", Url::authority).to_owned();
+    let error = error.without_url();
+    let mut root: &dyn Error = &error;
+    while let Some(source) = root.source() {
+        root = source;
+    }
+    Cause::Unreachable.says(format!("{host} is not reached ({root})"), "check the URL, DNS and the way out")
+}
+
+impl Http {
+    /// For the origin of `url`. `pause_max` bounds what a `Retry-After` can ask.
+    pub(crate) fn new(url: &Url, access: &Access, body_max: usize, pause_max: Duration) -> Result<Self, Trouble> {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut builder = Client::builder()
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(access.timeout)
+            .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
+        if url.scheme() == "http" {
+            // A proxy would read the key, or answer with its own machine's metadata.
+            builder = builder.no_proxy().tls_certs_only([]);
+        }
+        let fix = "install the system's root certificates, or set SSL_CERT_FILE";
+        let client =
+            builder.build().map_err(|e| Cause::Unreachable.says(format!("TLS cannot be set up ({e})"), fix))?;
+        let next = Mutex::new(Instant::now());
+        Ok(Self { client, access: access.clone(), body_max, pause_max, next, queue: tokio::sync::Mutex::new(()) })
+    }
+
+    /// Empty where no file is named.
+    pub(crate) fn key(&self) -> Result<String, Trouble> {
+        self.access.key_file.as_deref().map_or(Ok(String::new()), secret::read)
+    }
+
+    /// Waits for its turn first, so that what is signed afterwards is not old when it leaves.
+    pub(crate) async fn request(&self, method: Method, url: Url) -> RequestBuilder {
+        let _turn = self.queue.lock().await;
+        loop {
+            let wait = {
+                let (mut next, now) = (lock(&self.next), Instant::now());
+                if *next <= now {
+                    *next = now + Duration::from_secs(60) / self.access.per_minute;
+                    return self.client.request(method, url);
+                }
+                *next
+            };
+            tokio::time::sleep_until(wait).await;
+        }
+    }
+
+    /// With the tenant of Cortex and Thanos, and `user:password` or a bearer token.
+    pub(crate) async fn prometheus(&self, method: Method, url: Url) -> Result<RequestBuilder, Trouble> {
+        let mut request = self.request(method, url).await;
+        if let Some(tenant) = &self.access.tenant {
+            request = request.header("x-scope-orgid", tenant).header("thanos-tenant", tenant);
+        }
+        let key = self.key()?;
+        Ok(match key.split_once(':') {
+            Some((user, password)) => request.basic_auth(user, Some(password)),
+            None if key.is_empty() => request,
+            None => request.header("authorization", secret::header(&format!("Bearer {key}"))?),
+        })
+    }
+
+    /// An answer of any status.
+    pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Answer, Trouble> {
+        let mut response = request.send().await.map_err(failed)?;
+        let (status, came) = (response.status(), clock::now());
+        let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
+        let seconds = |text: &str| text.parse::<u64>().ok().map(|s| Millis(s.saturating_mul(1000)));
+        let date = header("date").and_then(clock::from_http);
+        let age = header("age").and_then(seconds).unwrap_or_default();
+        let pause = header("retry-after")
+            .and_then(|t| seconds(t).or_else(|| Some(clock::from_http(t)? - date.unwrap_or(came))));
+        if let Some(pause) = pause.filter(|_| !status.is_success()) {
+            let mut next = lock(&self.next);
+            *next = (*next).max(Instant::now() + Duration::from_millis(pause.0).min(self.pause_max));
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+            if body.len() + chunk.len() > self.body_max {
+                return Err(malformed(format!("the answer is longer than {} MiB", self.body_max >> 20)));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(Answer { status, date, age, came, body })
+    }
+}
+
+impl Answer {
+    pub(crate) fn text(&self) -> &str {
+        std::str::from_utf8(&self.body).unwrap_or_default().trim()
+    }
+
+    /// Itself, if its status is a success and it is no web page.
+    pub(crate) fn good(self) -> Result<Self, Trouble> {
+        if self.status.is_success() {
+            let start = format!("{:.14}", self.text()).to_ascii_lowercase();
+            let page = start.starts_with("<!doctype html") || start.starts_with("<html");
+            return if page { Err(malformed("the answer is a web page")) } else { Ok(self) };
+        }
+        // AWS and Google say in the body what others say by the status.
+        let names = |codes: &[&str]| codes.iter().any(|code| self.text().contains(code));
+        let keys =
+            ["UnrecognizedClient", "InvalidSignature", "AccessDenied", "ExpiredToken", "RequestExpired", "API_KEY_"];
+        let (cause, fix) = match self.status.as_u16() {
+            code if code == 429 || names(&["RequestLimitExceeded", "ThrottlingException"]) => {
+                (Cause::Throttled, "if it lasts, lower `requestsPerMinute` or raise `every`")
+            }
+            code if code == 401 || code == 403 || names(&keys) => {
+                (Cause::Key, "check the key in `keyFile`, and what it is allowed")
+            }
+            300..400 => (Cause::Refused, "no redirect is followed; write the final URL"),
+            500.. => (Cause::Server, "it is tried again; if it lasts, see the provider's status"),
+            _ => (Cause::Refused, "check the URL, and the names or the query that are sent"),
+        };
+        Err(cause.says(format!("the answer is {}", self.status), fix))
+    }
+
+    pub(crate) fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Trouble> {
+        serde_json::from_slice(&self.body).map_err(|error| match error.to_string() {
+            // The one message of serde's that quotes nothing of the answer.
+            text if text.starts_with("missing field") => malformed(format!("the answer has a {text}")),
+            _ => malformed(format!("the answer is not the documented JSON at {}:{}", error.line(), error.column())),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_double_up_to_a_bound_and_differ() {
+        for (failures, most) in [(1, 1000), (2, 2000), (5, 16_000), (u32::MAX, 60_000)] {
+            let wait = |_| back_off(failures, Duration::from_secs(1), Duration::from_secs(60)).as_millis();
+            let waits: std::collections::BTreeSet<_> = (0..100).map(wait).collect();
+            assert!(waits.len() > 10 && waits.iter().all(|ms| (most / 2..=most).contains(ms)), "{waits:?}");
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The kinds of feed, and what each takes where the file says nothing.
+
+use std::time::Duration;
+
+/// Whose API a feed speaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Kind {
+    /// EC2 `DescribeSpotPriceHistory`: spot prices.
+    AwsSpot,
+    /// AWS Price List `GetProducts`: prices on demand.
+    AwsOnDemand,
+    /// Azure Retail Prices: on demand and spot.
+    AzurePrices,
+    /// Google's Cloud Billing Catalog: on demand and spot.
+    GcpPrices,
+    /// Electricity Maps v3: average carbon.
+    ElectricityMaps,
+    /// WattTime v3: marginal carbon.
+    WattTime,
+    /// EC2 instance metadata (IMDSv2): evictions.
+    AwsNotices,
+    /// Azure Scheduled Events: evictions.
+    AzureNotices,
+    /// Compute Engine metadata: evictions.
+    GcpNotices,
+    /// A Prometheus query: requests a second.
+    PrometheusDemand,
+    /// A Prometheus query: above zero while spot machines are to be had.
+    PrometheusAvailability,
+}
+
+/// What a kind takes by default.
+pub(crate) struct Usual {
+    pub(crate) url: Option<&'static str>,
+    pub(crate) every: Duration,
+    pub(crate) fresh_for: Duration,
+    pub(crate) timeout: Duration,
+    pub(crate) per_minute: u32,
+}
+
+impl Kind {
+    /// Every one.
+    pub const ALL: [Self; 11] = [
+        Self::AwsSpot,
+        Self::AwsOnDemand,
+        Self::AzurePrices,
+        Self::GcpPrices,
+        Self::ElectricityMaps,
+        Self::WattTime,
+        Self::AwsNotices,
+        Self::AzureNotices,
+        Self::GcpNotices,
+        Self::PrometheusDemand,
+        Self::PrometheusAvailability,
+    ];
+
+    /// As the file writes it.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::AwsSpot => "aws-spot",
+            Self::AwsOnDemand => "aws-on-demand",
+            Self::AzurePrices => "azure-prices",
+            Self::GcpPrices => "gcp-prices",
+            Self::ElectricityMaps => "electricity-maps",
+            Self::WattTime => "watttime",
+            Self::AwsNotices => "aws-notices",
+            Self::AzureNotices => "azure-notices",
+            Self::GcpNotices => "gcp-notices",
+            Self::PrometheusDemand => "prometheus-demand",
+            Self::PrometheusAvailability => "prometheus-availability",
+        }
+    }
+
+    /// The one with this [`word`](Self::word).
+    #[must_use]
+    pub fn named(word: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.word() == word)
+    }
+
+    /// Whether it tells of evictions.
+    #[must_use]
+    pub fn is_notices(self) -> bool {
+        matches!(self, Self::AwsNotices | Self::AzureNotices | Self::GcpNotices)
+    }
+
+    pub(crate) fn is_prometheus(self) -> bool {
+        matches!(self, Self::PrometheusDemand | Self::PrometheusAvailability)
+    }
+
+    pub(crate) fn takes_key(self) -> bool {
+        !self.is_notices() && self != Self::AzurePrices
+    }
+
+    pub(crate) fn usual(self) -> Usual {
+        let (url, seconds, per_minute) = match self {
+            Self::AwsSpot => (Some("https://ec2.{region}.amazonaws.com"), [300, 1800, 20], 120),
+            Self::AwsOnDemand => (Some("https://api.pricing.us-east-1.amazonaws.com"), [3600, 86_400, 20], 60),
+            Self::AzurePrices => (Some("https://prices.azure.com"), [900, 7200, 30], 10),
+            Self::GcpPrices => (Some("https://cloudbilling.googleapis.com"), [3600, 10_800, 60], 60),
+            Self::ElectricityMaps => (Some("https://api.electricitymaps.com"), [900, 9000, 20], 30),
+            Self::WattTime => (Some("https://api.watttime.org"), [300, 1800, 20], 120),
+            Self::AwsNotices | Self::AzureNotices | Self::GcpNotices => {
+                (Some("http://169.254.169.254"), [1, 300, 2], 300)
+            }
+            Self::PrometheusDemand | Self::PrometheusAvailability => (None, [60, 300, 10], 1200),
+        };
+        let [every, fresh_for, timeout] = seconds.map(Duration::from_secs);
+        Usual { url, every, fresh_for, timeout, per_minute }
+    }
+
+    /// The keys that a subject must have, and those that it may.
+    pub(crate) fn keys(self) -> (&'static [&'static str], &'static [&'static str]) {
+        match self {
+            Self::AwsSpot => (&["region", "machine"], &["providerRegion", "zones"]),
+            Self::AwsOnDemand | Self::AzurePrices => (&["region", "machine"], &["providerRegion"]),
+            Self::GcpPrices => (&["region", "sku", "cores", "gib"], &["providerRegion"]),
+            Self::ElectricityMaps | Self::WattTime => (&["region", "grid"], &[]),
+            Self::AwsNotices | Self::AzureNotices | Self::GcpNotices => (&["endpoint"], &["url"]),
+            Self::PrometheusDemand => (&["class", "group", "query"], &[]),
+            Self::PrometheusAvailability => (&["region", "query"], &[]),
+        }
+    }
+
+    /// What it tells of a subject; two feeds that told the same would take turns.
+    pub(crate) fn tells(self) -> &'static [&'static str] {
+        match self {
+            Self::AwsSpot => &["the spot price"],
+            Self::AwsOnDemand => &["the price on demand"],
+            Self::AzurePrices | Self::GcpPrices => &["the spot price", "the price on demand"],
+            Self::ElectricityMaps | Self::WattTime => &["the carbon"],
+            Self::AwsNotices | Self::AzureNotices | Self::GcpNotices => &["the eviction"],
+            Self::PrometheusDemand => &["the demand"],
+            Self::PrometheusAvailability => &["the availability"],
+        }
+    }
+}

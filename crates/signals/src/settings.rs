@@ -1,0 +1,459 @@
+//! The file that declares a server's feeds and history.
+
+use crate::http::{Access, is_loopback};
+use crate::kind::Kind;
+use crate::{decimal, secret};
+use reqwest::Url;
+use serde::Deserialize;
+use serde_saphyr::Spanned;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tidegate_domain::{CarbonMethod, Name, RegionName};
+
+/// A checked file of the kind `Signals`. The default has no feed, and its history on disk.
+#[derive(Debug, Clone, Default)]
+pub struct Settings {
+    /// For [`Feeds::start`](crate::Feeds::start).
+    pub feeds: Vec<Feed>,
+    /// For [`History::open`](crate::History::open).
+    pub history: HistorySettings,
+}
+
+/// One checked feed.
+#[derive(Debug, Clone)]
+pub struct Feed {
+    pub(crate) name: String,
+    pub(crate) kind: Kind,
+    pub(crate) access: Access,
+    pub(crate) every: Duration,
+    pub(crate) fresh_for: Duration,
+    pub(crate) direct: bool,
+    pub(crate) subjects: Vec<Subject>,
+}
+
+/// What a feed is asked about. What its kind does not take is empty.
+#[derive(Debug, Clone)]
+pub(crate) struct Subject {
+    /// As a trace writes it: a region, an endpoint, or `service/class@group`.
+    pub(crate) name: String,
+    pub(crate) url: Url,
+    /// What the provider knows it by: its region, its grid, or a query.
+    pub(crate) theirs: String,
+    /// A machine type, or how its SKUs begin.
+    pub(crate) machine: String,
+    pub(crate) zones: Vec<String>,
+    /// Thousandths of cores and of GiB.
+    pub(crate) size: [u64; 2],
+}
+
+/// Where history goes; by default into 4 GiB of disk.
+#[derive(Debug, Clone)]
+pub struct HistorySettings(pub(crate) Place);
+
+#[derive(Debug, Clone)]
+pub(crate) enum Place {
+    Disk { directory: Option<PathBuf>, bytes: u64 },
+    Prometheus(Box<RemotePlace>),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct RemotePlace {
+    pub(crate) name: String,
+    pub(crate) write: Url,
+    pub(crate) query: Url,
+    pub(crate) access: Access,
+}
+
+pub(crate) const HISTORY_BYTES: u64 = 4 << 30;
+
+impl Default for HistorySettings {
+    fn default() -> Self {
+        Self(Place::Disk { directory: None, bytes: HISTORY_BYTES })
+    }
+}
+
+/// Every fault that was found, each as `FILE:LINE: FIELD: what: fix`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SettingsError(pub Vec<String>);
+impl fmt::Display for SettingsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.join("\n"))
+    }
+}
+impl std::error::Error for SettingsError {}
+
+impl Settings {
+    /// Reads a file; paths in it count from its directory.
+    ///
+    /// # Errors
+    /// It cannot be read, has faults, or names a key's file that is missing or open to others.
+    pub fn load(file: &Path) -> Result<Self, SettingsError> {
+        let refuse = |what: String| SettingsError(vec![format!("{}:{what}", file.display())]);
+        let text =
+            std::fs::read_to_string(file).map_err(|e| refuse(format!(" {e}: name a file of the kind Signals")))?;
+        // Without the snippet: the refused line may hold a key that somebody wrote in.
+        let raw: RawFile = serde_saphyr::from_str(&text).map_err(|error| {
+            let error = error.without_snippet();
+            refuse(format!("{}: {error}: docs/signals.md lists every key", error.location().map_or(1, |l| l.line())))
+        })?;
+        let mut check = Check { file, within: String::new(), faults: Vec::new(), told: BTreeMap::new() };
+        let settings = check.all(&raw);
+        if check.faults.is_empty() { Ok(settings) } else { Err(SettingsError(check.faults)) }
+    }
+}
+
+impl Feed {
+    /// The notices of one machine without a file, for a watcher on it. No `url`: the link-local metadata service.
+    ///
+    /// # Errors
+    /// `kind` tells of no evictions, or `endpoint` or `url` is none.
+    pub fn notices(kind: Kind, endpoint: &str, url: Option<&str>) -> Result<Self, SettingsError> {
+        let refuse = |field: &str, what: String| SettingsError(vec![format!("{field}: {what}")]);
+        if !kind.is_notices() {
+            return Err(refuse(kind.word(), "no evictions: take aws-notices, azure-notices or gcp-notices".into()));
+        }
+        let usual = kind.usual();
+        let subject = Subject {
+            name: word(endpoint).map_err(|e| refuse("endpoint", e))?,
+            url: address(url.or(usual.url).unwrap_or_default(), false).map_err(|e| refuse("url", e))?,
+            theirs: String::new(),
+            machine: String::new(),
+            zones: Vec::new(),
+            size: [0; 2],
+        };
+        Ok(Self {
+            name: kind.word().into(),
+            kind,
+            access: Access { key_file: None, tenant: None, timeout: usual.timeout, per_minute: usual.per_minute },
+            every: usual.every,
+            fresh_for: usual.fresh_for,
+            direct: false,
+            subjects: vec![subject],
+        })
+    }
+
+    /// How it counts carbon, if it does: a fleet that counts otherwise believes none of it.
+    #[must_use]
+    pub fn carbon_method(&self) -> Option<CarbonMethod> {
+        match self.kind {
+            Kind::ElectricityMaps if self.direct => Some(CarbonMethod::AverageDirect),
+            Kind::ElectricityMaps => Some(CarbonMethod::AverageLifecycle),
+            Kind::WattTime => Some(CarbonMethod::Marginal),
+            _ => None,
+        }
+    }
+}
+
+type Text = Spanned<String>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct RawFile {
+    api_version: Text,
+    kind: Text,
+    name: Text,
+    spec: RawSpec,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawSpec {
+    #[serde(default)]
+    feeds: Vec<RawFeed>,
+    history: Option<RawHistory>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct RawFeed {
+    kind: Text,
+    name: Option<Text>,
+    url: Option<Text>,
+    key_file: Option<Text>,
+    tenant: Option<Text>,
+    every: Option<Text>,
+    fresh_for: Option<Text>,
+    timeout: Option<Text>,
+    requests_per_minute: Option<Text>,
+    method: Option<Text>,
+    subjects: Vec<Spanned<RawSubject>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct RawSubject {
+    region: Option<Text>,
+    provider_region: Option<Text>,
+    machine: Option<Text>,
+    zones: Option<Vec<String>>,
+    sku: Option<Text>,
+    cores: Option<Text>,
+    gib: Option<Text>,
+    grid: Option<Text>,
+    endpoint: Option<Text>,
+    url: Option<Text>,
+    class: Option<Text>,
+    group: Option<Text>,
+    query: Option<Text>,
+}
+
+impl RawSubject {
+    fn keys(&self) -> [(&'static str, bool); 13] {
+        [
+            ("region", self.region.is_some()),
+            ("providerRegion", self.provider_region.is_some()),
+            ("machine", self.machine.is_some()),
+            ("zones", self.zones.is_some()),
+            ("sku", self.sku.is_some()),
+            ("cores", self.cores.is_some()),
+            ("gib", self.gib.is_some()),
+            ("grid", self.grid.is_some()),
+            ("endpoint", self.endpoint.is_some()),
+            ("url", self.url.is_some()),
+            ("class", self.class.is_some()),
+            ("group", self.group.is_some()),
+            ("query", self.query.is_some()),
+        ]
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct RawHistory {
+    directory: Option<Text>,
+    max_size: Option<Text>,
+    prometheus: Option<RawRemote>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct RawRemote {
+    write_url: Text,
+    query_url: Text,
+    key_file: Option<Text>,
+    tenant: Option<Text>,
+}
+
+struct Check<'a> {
+    file: &'a Path,
+    /// The path of keys to what is being checked.
+    within: String,
+    faults: Vec<String>,
+    /// In which line what is told of whom.
+    told: BTreeMap<(String, &'static str), u64>,
+}
+
+impl Check<'_> {
+    fn fault<T>(&mut self, at: &Spanned<T>, field: &str, what: &str) {
+        self.faults.push(format!("{}:{}: {}{field}: {what}", self.file.display(), at.referenced.line(), self.within));
+    }
+
+    fn take<'t, T>(
+        &mut self,
+        text: impl Into<Option<&'t Text>>,
+        field: &str,
+        read: impl Fn(&str) -> Result<T, String>,
+    ) -> Option<T> {
+        let text = text.into()?;
+        read(&text.value).map_err(|what| self.fault(text, field, &what)).ok()
+    }
+
+    fn key_file(&mut self, text: Option<&Text>) -> Option<PathBuf> {
+        let path = self.file.with_file_name(&text?.value);
+        self.take(text, "keyFile", |_| secret::read(&path).map_err(|e| e.to_string()));
+        Some(path)
+    }
+
+    fn all(&mut self, raw: &RawFile) -> Settings {
+        for (text, field, wanted) in [(&raw.api_version, "apiVersion", "tidegate/v1"), (&raw.kind, "kind", "Signals")] {
+            if text.value != wanted {
+                self.fault(text, field, &format!("`{}` is not known here: write {wanted}", text.value));
+            }
+        }
+        self.take(&raw.name, "name", name);
+        let (mut feeds, mut names, mut counted) = (Vec::new(), BTreeSet::new(), None);
+        for (at, raw) in raw.spec.feeds.iter().enumerate() {
+            self.within = format!("spec.feeds[{at}].");
+            let Some(mut feed) = self.feed(raw) else { continue };
+            if !names.insert(feed.name.clone()) {
+                self.fault(&raw.kind, "name", &format!("two feeds are called `{}`: give each a name", feed.name));
+            }
+            if let Some(method) = feed.carbon_method()
+                && let first = *counted.get_or_insert(method)
+                && first != method
+            {
+                let what =
+                    format!("{} carbon cannot be compared with {}: keep one method", method.word(), first.word());
+                self.fault(&raw.kind, "kind", &what);
+            }
+            let url = self.take(&raw.url, "url", |text| {
+                address(&text.replace("{region}", "region"), raw.key_file.is_some()).map(|_| text.to_owned())
+            });
+            for (nth, subject) in raw.subjects.iter().enumerate() {
+                self.within = format!("spec.feeds[{at}].subjects[{nth}].");
+                let Some(made) = self.subject(feed.kind, url.as_deref(), subject) else { continue };
+                if feed.kind.is_notices() && feed.subjects.iter().any(|other| other.url == made.url) {
+                    self.fault(
+                        subject,
+                        "url",
+                        "one machine's notice would evict two: give each its own, or name the host",
+                    );
+                }
+                feed.subjects.push(made);
+            }
+            feeds.push(feed);
+        }
+        self.within = "spec.history.".into();
+        let place = raw.spec.history.as_ref().and_then(|history| self.history(&raw.name.value, history));
+        Settings { feeds, history: place.map(HistorySettings).unwrap_or_default() }
+    }
+
+    fn feed(&mut self, raw: &RawFeed) -> Option<Feed> {
+        let kinds = Kind::ALL.map(Kind::word).join(", ");
+        let kind =
+            self.take(&raw.kind, "kind", |t| Kind::named(t).ok_or(format!("`{t}` is none: take one of {kinds}")))?;
+        let usual = kind.usual();
+        for (text, field, may, must) in [
+            (&raw.key_file, "keyFile", kind.takes_key(), kind.takes_key() && !kind.is_prometheus()),
+            (&raw.url, "url", true, usual.url.is_none()),
+            (&raw.tenant, "tenant", kind.is_prometheus(), false),
+            (&raw.method, "method", kind == Kind::ElectricityMaps, false),
+        ] {
+            match text {
+                Some(text) if !may => self.fault(text, field, &format!("{} takes none: remove it", kind.word())),
+                None if must => self.fault(&raw.kind, field, &format!("{} needs it: add it", kind.word())),
+                _ => {}
+            }
+        }
+        if raw.subjects.is_empty() {
+            self.fault(&raw.kind, "subjects", "nothing is asked: add one, or remove the feed");
+        }
+        let every = self.take(&raw.every, "every", span).unwrap_or(usual.every);
+        let fresh_for = self.take(&raw.fresh_for, "freshFor", span).unwrap_or(usual.fresh_for);
+        if fresh_for < every {
+            let what = format!("a figure would be stale before the next poll: make it more than {every:?}");
+            self.fault(raw.fresh_for.as_ref().unwrap_or(&raw.kind), "freshFor", &what);
+        }
+        let count = |t: &str| t.parse().ok().filter(|n| *n > 0).ok_or(format!("`{t}` is no count: write 1 or more"));
+        let access = Access {
+            key_file: self.key_file(raw.key_file.as_ref()),
+            tenant: self.take(&raw.tenant, "tenant", word),
+            timeout: self.take(&raw.timeout, "timeout", span).unwrap_or(usual.timeout),
+            per_minute: self.take(&raw.requests_per_minute, "requestsPerMinute", count).unwrap_or(usual.per_minute),
+        };
+        let direct = self.take(&raw.method, "method", |text| match text {
+            "average-lifecycle" => Ok(false),
+            "average-direct" => Ok(true),
+            _ => Err(format!("`{text}` is not offered there: write average-lifecycle or average-direct")),
+        });
+        let name = self.take(&raw.name, "name", name).unwrap_or_else(|| kind.word().into());
+        Some(Feed { name, kind, access, every, fresh_for, direct: direct == Some(true), subjects: Vec::new() })
+    }
+
+    fn subject(&mut self, kind: Kind, url: Option<&str>, at: &Spanned<RawSubject>) -> Option<Subject> {
+        let (raw, (must, may)) = (&at.value, kind.keys());
+        for (key, given) in raw.keys() {
+            if given != must.contains(&key) && !may.contains(&key) {
+                let fix = if given { "remove" } else { "add" };
+                self.fault(at, key, &format!("a subject of {} has {}: {fix} it", kind.word(), must.join(", ")));
+            }
+        }
+        let region = self.take(&raw.region, "region", |text| RegionName::new(text).map_err(|e| e.to_string()));
+        let class = self.take(&raw.class, "class", |text| match text.split_once('/') {
+            Some((service, class)) => Ok(format!("{}/{}", name(service)?, name(class)?)),
+            None => Err(format!("`{text}` names no service: write it as payroll/eu")),
+        });
+        let demand = class.zip(self.take(&raw.group, "group", name)).map(|(class, group)| format!("{class}@{group}"));
+        let theirs = (self.take(&raw.provider_region, "providerRegion", name))
+            .or(self.take(&raw.grid, "grid", word))
+            .or(raw.query.as_ref().map(|query| query.value.clone()))
+            .or(region.as_ref().map(|name| name.region.to_string()))
+            .unwrap_or_default();
+        let machine = self.take(&raw.machine, "machine", word).or(raw.sku.as_ref().map(|sku| sku.value.clone()));
+        let size = [(&raw.cores, "cores"), (&raw.gib, "gib")].map(|(t, key)| self.take(t, key, amount).unwrap_or(0));
+        let own = self.take(&raw.url, "url", |text| address(text, false));
+        let name = self.take(&raw.endpoint, "endpoint", word).or(demand).or(region.map(|name| name.to_string()))?;
+        for what in kind.tells() {
+            if let Some(line) = self.told.insert((name.clone(), what), at.referenced.line()) {
+                self.fault(at, must[0], &format!("line {line} tells {what} of {name} already: keep one"));
+            }
+        }
+        let url = match own {
+            Some(url) => url,
+            None => address(&url.or(kind.usual().url)?.replace("{region}", &theirs), false)
+                .map_err(|what| self.fault(at, "url", &what))
+                .ok()?,
+        };
+        let zones = raw.zones.clone().unwrap_or_default();
+        Some(Subject { name, url, theirs, machine: machine.unwrap_or_default(), zones, size })
+    }
+
+    fn history(&mut self, name: &str, raw: &RawHistory) -> Option<Place> {
+        let Some(remote) = &raw.prometheus else {
+            let directory = raw.directory.as_ref().map(|text| self.file.with_file_name(&text.value));
+            return Some(Place::Disk {
+                directory,
+                bytes: self.take(&raw.max_size, "maxSize", size).unwrap_or(HISTORY_BYTES),
+            });
+        };
+        if let Some(text) = raw.directory.as_ref().or(raw.max_size.as_ref()) {
+            self.fault(text, "prometheus", "history goes to one place: remove this, or directory and maxSize");
+        }
+        self.within.push_str("prometheus.");
+        let access = Access {
+            key_file: self.key_file(remote.key_file.as_ref()),
+            tenant: self.take(&remote.tenant, "tenant", word),
+            timeout: Duration::from_secs(30),
+            per_minute: 6000,
+        };
+        let [write, query] = [(&remote.write_url, "writeUrl"), (&remote.query_url, "queryUrl")]
+            .map(|(text, key)| self.take(text, key, |text| address(text, access.key_file.is_some())));
+        Some(Place::Prometheus(Box::new(RemotePlace { name: name.into(), write: write?, query: query?, access })))
+    }
+}
+
+fn name(text: &str) -> Result<String, String> {
+    Name::new(text).map(|_| text.to_owned()).map_err(|e| e.to_string())
+}
+
+/// What can stand in a filter, a header and a line of CSV as it is.
+fn word(text: &str) -> Result<String, String> {
+    let plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@[]".contains(c));
+    plain.then(|| text.to_owned()).ok_or(format!("`{text}` is not one word: use letters, digits and -_./:@[]"))
+}
+
+fn amount(text: &str) -> Result<u64, String> {
+    let amount = decimal::parse(text).and_then(decimal::thousandths).filter(|n| (1..=100_000_000).contains(n));
+    amount.ok_or(format!("`{text}` is no size of a machine: write a number such as 4 or 3.75"))
+}
+
+fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+    units.iter().find_map(|(unit, worth)| text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(*worth))
+}
+
+fn span(text: &str) -> Result<Duration, String> {
+    with_unit(text, &[("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)])
+        .filter(|ms| (200..=31 * 86_400_000).contains(ms))
+        .map(Duration::from_millis)
+        .ok_or(format!("`{text}` is no time from 200ms to 31d: write it as 30s, 5m or 2h"))
+}
+
+fn size(text: &str) -> Result<u64, String> {
+    let bytes = with_unit(text, &[("MiB", 1 << 20), ("GiB", 1 << 30)]).filter(|bytes| *bytes > 0);
+    bytes.ok_or(format!("`{text}` is no size: write it as 512MiB or 4GiB"))
+}
+
+/// A refused URL is not quoted: it may hold a key.
+fn address(text: &str, with_key: bool) -> Result<Url, String> {
+    let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = url.ok_or("this is no URL: write it as https://host/path")?;
+    if !url.username().is_empty() || url.password().is_some() || url.query().is_some() {
+        return Err("a URL holds no user, password or query: a key goes into keyFile".into());
+    }
+    if with_key && url.scheme() == "http" && !is_loopback(&url) {
+        return Err("the key would cross the network in plain text: use https".into());
+    }
+    Ok(url)
+}

@@ -1,0 +1,115 @@
+//! Cloud Billing Catalog v1, `services.skus.list`. It prices cores and GiB, of which a machine is put together.
+
+use super::{Caller, Found, PAGES_MAX, endless, expect, listed, number};
+use crate::http::below;
+use crate::secret;
+use crate::settings::Subject;
+use crate::trouble::{Cause, Trouble, malformed};
+use serde::Deserialize;
+
+/// Those of Compute Engine.
+const SKUS: &str = "v1/services/6F81-5844-456A/skus";
+
+// The JSON of protobuf may leave out what is zero or empty.
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Page {
+    skus: Vec<Sku>,
+    next_page_token: String,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Sku {
+    description: String,
+    category: Category,
+    service_regions: Vec<String>,
+    pricing_info: Vec<Pricing>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Category {
+    usage_type: String,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Pricing {
+    pricing_expression: Expression,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Expression {
+    usage_unit: String,
+    tiered_rates: Vec<Rate>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Rate {
+    unit_price: Money,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Money {
+    currency_code: String,
+    units: Option<String>,
+    nanos: i32,
+}
+
+impl Sku {
+    /// What follows the family in its description, if it is of this subject.
+    fn part(&self, subject: &Subject) -> Option<&str> {
+        let plain = self.description.trim_start_matches("Spot ").trim_start_matches("Preemptible ");
+        plain.strip_prefix(&subject.machine).filter(|_| self.service_regions.contains(&subject.theirs))
+    }
+
+    /// Of the last tier: a first one may be free.
+    fn price(&self, unit: &str) -> Result<i128, Trouble> {
+        let none = || malformed("a SKU has no rate");
+        let expression = &self.pricing_info.last().ok_or_else(none)?.pricing_expression;
+        let money = &expression.tiered_rates.last().ok_or_else(none)?.unit_price;
+        expect("usageUnit", &expression.usage_unit, unit)?;
+        expect("currencyCode", &money.currency_code, "USD")?;
+        Ok(number(money.units.as_deref().unwrap_or("0"), "units")?.saturating_add(i128::from(money.nanos) * 1000))
+    }
+}
+
+pub(super) async fn prices(caller: &mut Caller, subjects: &[Subject]) -> Result<Vec<Found>, Trouble> {
+    let (mut token, mut skus) = (String::new(), Vec::new());
+    for _ in 0..PAGES_MAX {
+        let url =
+            below(&subjects[0].url, SKUS, &[("currencyCode", "USD"), ("pageSize", "5000"), ("pageToken", &token)]);
+        let request = caller.get(url).await.header("x-goog-api-key", secret::header(&caller.http().key()?)?);
+        let answer = caller.send(request).await?.good()?;
+        // Megabytes, and the same threads serve edges.
+        let page = tokio::task::spawn_blocking(move || answer.json::<Page>());
+        let page = page.await.map_err(|_| malformed("the answer was not read to its end"))??;
+        skus.extend(page.skus.into_iter().filter(|sku| subjects.iter().any(|subject| sku.part(subject).is_some())));
+        token = page.next_page_token;
+        if token.is_empty() {
+            let both = |of| listed(of, machine(&skus, of, "OnDemand")?, machine(&skus, of, "Preemptible")?);
+            return Ok(subjects.iter().map(both).collect());
+        }
+    }
+    Err(endless())
+}
+
+fn machine(skus: &[Sku], subject: &Subject, usage: &str) -> Result<Option<i128>, Trouble> {
+    let rate = |part: &str, unit| {
+        skus.iter()
+            .filter(|sku| sku.category.usage_type == usage && sku.part(subject).is_some_and(|p| p.starts_with(part)))
+            .try_fold(None, |most: Option<i128>, sku| sku.price(unit).map(|price| most.max(Some(price))))
+    };
+    let [cores, gib] = subject.size.map(i128::from);
+    match (rate(" Core running in ", "h")?, rate(" Ram running in ", "GiBy.h")?) {
+        (None, None) => Ok(None),
+        // One part at $0 must not hide in a sum that looks like a bargain.
+        (Some(core), Some(ram)) if core <= 0 || ram <= 0 => Ok(Some(0)),
+        (Some(core), Some(ram)) => Ok(Some(core.saturating_mul(cores).saturating_add(ram.saturating_mul(gib)) / 1000)),
+        _ => Err(Cause::Missing.says(format!("of Core and Ram only one is listed as {usage}"), "check `sku`")),
+    }
+}

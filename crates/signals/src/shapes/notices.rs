@@ -1,0 +1,108 @@
+//! What a machine's metadata service says of its end. A deadline is held against the answer's own `Date`, so no skew
+//! hides a notice; one that cannot be read means now.
+
+use super::{Caller, Found};
+use crate::decimal::ONE;
+use crate::http::{Answer, below};
+use crate::judge::{NOTICE_MAX, Said, When};
+use crate::trace::Measure;
+use crate::trouble::{Trouble, malformed};
+use crate::{clock, secret};
+use reqwest::{Method, Url};
+use serde::Deserialize;
+use tidegate_domain::{Millis, Wall};
+
+fn notice(left: Millis) -> Vec<Said> {
+    vec![Said { measure: Measure::Eviction, value: ONE, when: When::In(left) }]
+}
+
+fn left(deadline: Option<Wall>, answer: &Answer) -> Millis {
+    deadline.map_or(Millis(0), |deadline| deadline - answer.date.unwrap_or(answer.came))
+}
+
+/// A token or a name. It is kept, so nonsense would outlast its cause.
+fn one_word(answer: &Answer) -> Result<String, Trouble> {
+    let text = answer.text();
+    let plain = (1..=1024).contains(&text.len()) && !text.contains(|c: char| c.is_control() || "<{".contains(c));
+    plain.then(|| text.to_owned()).ok_or_else(|| malformed("the answer is not the documented text"))
+}
+
+#[derive(Deserialize)]
+struct Action {
+    action: String,
+    time: String,
+}
+
+/// IMDSv2, `spot/instance-action`: 404 until two minutes before the end.
+pub(super) async fn aws(caller: &mut Caller, base: &Url) -> Found {
+    let http = caller.http();
+    let login = async {
+        let request = http.request(Method::PUT, below(base, "latest/api/token", &[])).await;
+        one_word(&http.send(request.header("x-aws-ec2-metadata-token-ttl-seconds", "21600")).await?.good()?)
+    };
+    let token = secret::header(&caller.provider.token(login).await?)?;
+    let request = caller.get(below(base, "latest/meta-data/spot/instance-action", &[])).await;
+    let answer = caller.send(request.header("x-aws-ec2-metadata-token", token)).await?;
+    if answer.status == 404 {
+        return Ok(Vec::new());
+    }
+    let answer = answer.good()?;
+    let Action { action, time } = answer.json()?;
+    match action.as_str() {
+        "terminate" | "stop" | "hibernate" => Ok(notice(left(clock::from_iso(&time), &answer))),
+        _ => Err(malformed("the answer's action is not terminate, stop or hibernate")),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Scheduled {
+    events: Vec<Event>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Event {
+    event_type: String,
+    resources: Vec<String>,
+    /// Empty once it has started.
+    not_before: Option<String>,
+}
+
+/// Scheduled Events (2020-07-01). They are of all machines of a set, so the machine is asked for its name. None is
+/// approved: that would hasten it.
+pub(super) async fn azure(caller: &mut Caller, base: &Url) -> Found {
+    let http = caller.http();
+    let ask_name = async {
+        let url = below(base, "metadata/instance/compute/name", &[("api-version", "2021-02-01"), ("format", "text")]);
+        one_word(&http.send(http.request(Method::GET, url).await.header("metadata", "true")).await?.good()?)
+    };
+    let name = caller.provider.token(ask_name).await?;
+    let request = caller.get(below(base, "metadata/scheduledevents", &[("api-version", "2020-07-01")])).await;
+    let answer = caller.send(request.header("metadata", "true")).await.inspect_err(|_| forget(caller))?.good()?;
+    let last = (answer.json::<Scheduled>()?.events.iter())
+        .filter(|event| ["Preempt", "Terminate", "Reboot", "Redeploy"].contains(&event.event_type.as_str()))
+        .filter(|event| event.resources.iter().any(|resource| resource.eq_ignore_ascii_case(&name)))
+        .map(|event| left(event.not_before.as_deref().and_then(clock::from_http), &answer))
+        // Failing hardware is announced days ahead.
+        .filter(|left| *left <= NOTICE_MAX)
+        .max();
+    Ok(last.map(notice).unwrap_or_default())
+}
+
+/// Who answers at the address of a machine that was away may be another.
+fn forget(caller: &Caller) {
+    if let Ok(mut name) = caller.provider.session.try_lock() {
+        *name = None;
+    }
+}
+
+/// `instance/preempted`: `TRUE` for the last 30 s.
+pub(super) async fn gcp(caller: &mut Caller, base: &Url) -> Found {
+    let request = caller.get(below(base, "computeMetadata/v1/instance/preempted", &[])).await;
+    match caller.send(request.header("metadata-flavor", "Google")).await?.good()?.text() {
+        "TRUE" => Ok(notice(Millis(30_000))),
+        "FALSE" => Ok(Vec::new()),
+        _ => Err(malformed("the answer is neither TRUE nor FALSE")),
+    }
+}

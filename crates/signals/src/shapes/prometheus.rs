@@ -1,0 +1,70 @@
+//! Prometheus's HTTP API v1, `query`.
+
+use super::{Caller, Found};
+use crate::decimal;
+use crate::http::{Answer, below};
+use crate::judge::{Said, When};
+use crate::settings::Subject;
+use crate::trace::Measure;
+use crate::trouble::{Cause, Trouble, malformed};
+use reqwest::Method;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+use tidegate_domain::Wall;
+
+/// Thanos would otherwise answer with the part of the stores that it reaches. Others ignore it.
+pub(crate) const WHOLE: (&str, &str) = ("partial_response", "false");
+
+#[derive(Deserialize)]
+struct Envelope<T> {
+    data: Data<T>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Data<T> {
+    result_type: String,
+    result: T,
+}
+
+/// Seconds, and a value.
+#[derive(Deserialize)]
+pub(crate) struct Sample(Box<RawValue>, pub(crate) String);
+
+impl Sample {
+    pub(crate) fn at(&self) -> Result<Wall, Trouble> {
+        let ms = decimal::parse(self.0.get()).and_then(|seconds| i64::try_from(seconds / decimal::MILLI).ok());
+        ms.map(Wall).ok_or_else(|| malformed("a sample of the answer has no time"))
+    }
+}
+
+#[derive(Deserialize)]
+struct Series {
+    value: Sample,
+}
+
+pub(crate) fn result<'a, T: Deserialize<'a>>(answer: &'a Answer) -> Result<T, Trouble> {
+    Ok(answer.json::<Envelope<T>>()?.data.result)
+}
+
+pub(super) async fn instant(caller: &mut Caller, subject: &Subject, measure: Measure) -> Found {
+    let url = below(&subject.url, "api/v1/query", &[("query", &subject.theirs), WHOLE]);
+    let request = caller.http().prometheus(Method::GET, url).await?;
+    let answer = caller.send(request).await?.good()?;
+    let samples = match answer.json::<Envelope<IgnoredAny>>()?.data.result_type.as_str() {
+        "scalar" => vec![result::<Sample>(&answer)?],
+        "vector" => result::<Vec<Series>>(&answer)?.into_iter().map(|series| series.value).collect(),
+        _ => {
+            return Err(Cause::Missing.says("the query gives a range or a text", "make it a number, as by sum(rate(…))"));
+        }
+    };
+    // No series is not zero: a scrape that fails takes no demand away.
+    let [sample] = &samples[..] else {
+        let what = format!("the query gives {} series, not one", samples.len());
+        return Err(Cause::Missing.says(what, "check its labels, and put it into sum(…)"));
+    };
+    let value = decimal::parse(&sample.1)
+        .ok_or_else(|| Cause::Implausible.says("the query gives NaN or infinity", "look for a division by zero"))?;
+    Ok(vec![Said { measure, value, when: When::Of(sample.at()?) }])
+}

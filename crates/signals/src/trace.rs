@@ -1,0 +1,103 @@
+//! Readings as rows: of a trace, of the ring, and of series in Prometheus.
+
+use crate::decimal::{self, MILLI, ONE};
+use std::io::{self, Write};
+use tidegate_domain::{CarbonMethod, Fact, MilliRps, Name, PicoDollars, Reading, RegionName, Signal, Wall};
+
+/// A [`Fact`] without its subject and value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Measure {
+    OnDemand,
+    Spot,
+    Available,
+    Carbon(CarbonMethod),
+    Eviction,
+    Demand,
+}
+
+impl Measure {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::OnDemand => "on_demand",
+            Self::Spot => "spot",
+            Self::Available => "available",
+            Self::Carbon(CarbonMethod::AverageLifecycle) => "carbon_average_lifecycle",
+            Self::Carbon(CarbonMethod::AverageDirect) => "carbon_average_direct",
+            Self::Carbon(CarbonMethod::Marginal) => "carbon_marginal",
+            Self::Eviction => "eviction",
+            Self::Demand => "demand",
+        }
+    }
+
+    pub(crate) fn named(word: &str) -> Option<Self> {
+        let carbon = [CarbonMethod::AverageLifecycle, CarbonMethod::AverageDirect, CarbonMethod::Marginal];
+        let others = [Self::OnDemand, Self::Spot, Self::Available, Self::Eviction, Self::Demand];
+        others.into_iter().chain(carbon.map(Self::Carbon)).find(|measure| measure.word() == word)
+    }
+
+    /// `value` is in twelve places of the trace's unit.
+    pub(crate) fn fact(self, subject: &str, value: i128) -> Option<Fact> {
+        let signal = match self {
+            Self::OnDemand => Signal::OnDemand(PicoDollars(value)),
+            Self::Spot => Signal::Spot(PicoDollars(value)),
+            Self::Available => Signal::Available(value > 0),
+            Self::Carbon(method) => Signal::Carbon(decimal::thousandths(value)?, method),
+            Self::Eviction => return Some(Fact::Eviction { endpoint: subject.into() }),
+            Self::Demand => {
+                let (class, group) = subject.rsplit_once('@')?;
+                let load = MilliRps(decimal::thousandths(value)?);
+                return Some(Fact::Demand { class: class.into(), group: Name::new(group).ok()?, load });
+            }
+        };
+        Some(Fact::Region(RegionName::new(subject).ok()?, signal))
+    }
+
+    pub(crate) fn of(signal: Signal) -> (Self, i128) {
+        match signal {
+            Signal::OnDemand(price) => (Self::OnDemand, price.0),
+            Signal::Spot(price) => (Self::Spot, price.0),
+            Signal::Available(is) => (Self::Available, i128::from(is) * ONE),
+            Signal::Carbon(milligrams, method) => (Self::Carbon(method), i128::from(milligrams) * MILLI),
+        }
+    }
+}
+
+/// No name of a fleet holds what would end a cell; one that a caller made up must not forge a row.
+pub(crate) fn cell(text: &str) -> String {
+    text.replace([',', '"', '\n', '\r'], "_")
+}
+
+pub(crate) fn parts(fact: &Fact) -> (String, (Measure, i128)) {
+    match fact {
+        Fact::Region(region, signal) => (region.to_string(), Measure::of(*signal)),
+        Fact::Eviction { endpoint } => (cell(endpoint), (Measure::Eviction, ONE)),
+        Fact::Demand { class, group, load } => {
+            (format!("{}@{group}", cell(class)), (Measure::Demand, i128::from(load.0) * MILLI))
+        }
+    }
+}
+
+pub(crate) fn row(reading: &Reading) -> String {
+    let Reading { fact, at, available_at, fresh_until } = reading;
+    let (subject, (measure, value)) = parts(fact);
+    format!("{},{},{},{subject},{},{}", at.0, available_at.0, fresh_until.0, measure.word(), decimal::show(value))
+}
+
+pub(crate) fn from_row(row: &str) -> Option<Reading> {
+    let [at, available_at, fresh_until, subject, signal, value] = row.split(',').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let time = |text: &str| text.parse().ok().map(Wall);
+    let fact = Measure::named(signal)?.fact(subject, decimal::parse(value)?)?;
+    Some(Reading { fact, at: time(at)?, available_at: time(available_at)?, fresh_until: time(fresh_until)? })
+}
+
+/// Writes the `readings.csv` of a backtest, in the order given: dollars an hour, g/kWh, requests a second, all exact.
+///
+/// # Errors
+/// Those of `out`.
+pub fn write_trace(mut out: impl Write, readings: &[Reading]) -> io::Result<()> {
+    writeln!(out, "at_ms,available_at_ms,fresh_until_ms,subject,signal,value")?;
+    readings.iter().try_for_each(|reading| writeln!(out, "{}", row(reading)))?;
+    out.flush()
+}
