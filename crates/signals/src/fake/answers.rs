@@ -34,7 +34,7 @@ impl Asked {
         let whole = head.uri.path().trim_start_matches('/');
         let (kind, rest) = whole.split_once('/').unwrap_or((whole, ""));
         let (endpoint, path) = rest.split_once("/~/").unwrap_or(("", rest));
-        let query = head.uri.query().or(std::str::from_utf8(&body).ok())?;
+        let query = head.uri.query().or(std::str::from_utf8(&body).ok()).unwrap_or("");
         let pairs = Url::parse(&format!("http://fake/?{query}")).ok()?.query_pairs().into_owned().collect();
         Some(Self { kind: Kind::named(kind)?, endpoint: endpoint.into(), path: path.into(), pairs, head, body })
     }

@@ -56,7 +56,9 @@ pub(super) async fn instant(caller: &mut Caller, subject: &Subject, measure: Mea
         "scalar" => vec![result::<Sample>(&answer)?],
         "vector" => result::<Vec<Series>>(&answer)?.into_iter().map(|series| series.value).collect(),
         _ => {
-            return Err(Cause::Missing.says("the query gives a range or a text", "make it a number, as by sum(rate(…))"));
+            return Err(
+                Cause::Missing.says("the query gives a range or a text", "make it a number, as by sum(rate(…))")
+            );
         }
     };
     // No series is not zero: a scrape that fails takes no demand away.
