@@ -32,7 +32,7 @@ spec:
         - { region: aws/eu-central-1, grid: DE }
         - { region: azure/westeurope, grid: NL }
         - { region: gcp/europe-west4, grid: NL }
-    # A metadata service answers its own machine only: `url` is a relay there.
+    # A metadata service answers its own machine only: `url` is a relay there, of the two paths alone.
     - kind: azure-notices
       subjects:
         - { endpoint: 10.2.0.7, url: "http://10.2.0.7:8169" }

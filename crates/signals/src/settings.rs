@@ -66,7 +66,7 @@ pub(crate) struct RemotePlace {
     pub(crate) access: Access,
 }
 
-pub(crate) const HISTORY_BYTES: u64 = 4 << 30;
+const HISTORY_BYTES: u64 = 4 << 30;
 
 impl Default for HistorySettings {
     fn default() -> Self {
@@ -302,6 +302,14 @@ impl Check<'_> {
                     );
                 }
                 feed.subjects.push(made);
+            }
+            // Machines have a limit each, and Google's catalog is one list.
+            let asks = if feed.kind.is_notices() || feed.kind == Kind::GcpPrices { 1 } else { feed.subjects.len() };
+            let round = Duration::from_secs(60 * asks as u64) / feed.access.per_minute;
+            if round > feed.fresh_for {
+                self.within = format!("spec.feeds[{at}].");
+                let what = format!("a round takes {round:?} at this rate, so figures go stale: raise it, or freshFor");
+                self.fault(raw.requests_per_minute.as_ref().unwrap_or(&raw.kind), "requestsPerMinute", &what);
             }
             feeds.push(feed);
         }

@@ -64,3 +64,13 @@ fn a_key_that_is_written_in_is_refused_and_not_repeated() {
     assert!(["signals.yaml:7", "password", "keyFile"].iter().all(|part| said.contains(part)), "{said}");
     assert!(!said.contains("hunter2"));
 }
+
+#[test]
+fn a_rate_that_keeps_nothing_fresh_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let spec = "feeds: [{ kind: azure-prices, every: 200ms, freshFor: 2s, subjects: [{ region: a/b, machine: D2 }] }]";
+    assert!(
+        load(directory.path(), spec).unwrap_err().0[0].contains("spec.feeds[0].requestsPerMinute: a round takes 6s")
+    );
+    load(directory.path(), &spec.replace("every", "requestsPerMinute: 300, every")).unwrap();
+}
