@@ -2,8 +2,9 @@
 //! forgotten; lengths stand before texts and lists, so that no two fleets share an encoding.
 
 use tidegate_domain::{
-    Area, Check, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, Listener, Permitted,
-    Provider, ProviderApi, Reference, Region, Revision, Route, Rules, Service, UserPath, Vantage,
+    Area, Budget, Check, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, FreezeWindow,
+    Listener, Permitted, Pool, Provider, ProviderApi, Reference, Region, Revision, Route, Rules, Service, Tariff, Tier,
+    UserPath, Vantage, Workload,
 };
 
 /// Version of the encoding; a change of the encoding changes every revision and must raise it.
@@ -60,7 +61,7 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
         groups,
         rules,
         apis,
-        economics: _,
+        economics,
     } = fleet;
     out.list(providers, |o, Provider { name }| o.text(name.as_str()));
     out.list(areas, |o, Area { name, rings }| {
@@ -96,7 +97,7 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
     // Last, and only where there is any: everything before it ends by itself, and revisions of fleets without stay.
     let user_paths: Vec<(usize, &UserPath)> =
         services.iter().enumerate().filter_map(|(i, s)| Some((i, s.check.user_path.as_ref()?))).collect();
-    if !apis.is_empty() || !user_paths.is_empty() {
+    if !apis.is_empty() || !user_paths.is_empty() || economics.is_some() {
         out.list(apis, |o, ProviderApi { provider, host, port, check }| {
             o.number(provider.0);
             o.text(host);
@@ -104,11 +105,97 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
             check_into(check, o);
         });
     }
-    if !user_paths.is_empty() {
+    if !user_paths.is_empty() || economics.is_some() {
         out.list(&user_paths, |o, (service, user_path)| {
             o.number(*service as u64);
             user_path_into(user_path, o);
         });
+    }
+    if let Some(economics) = economics {
+        economics_into(economics, out);
+    }
+}
+
+fn economics_into(economics: &Economics, out: &mut Out) {
+    let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets } = economics;
+    out.number(tick.0);
+    out.number(hour.0);
+    out.big(carbon_price.0);
+    out.text(carbon_method.word());
+    out.list(pools, |o, Pool { region, list_price, spot_share, spare, watts, carbon }| {
+        o.number(region.0);
+        o.big(list_price.0);
+        o.number(spot_share.get());
+        o.number(spare.get());
+        o.number(*watts);
+        o.maybe(carbon.as_ref(), |o, mg| o.number(*mg));
+    });
+    out.list(tariffs, tariff);
+    out.list(workloads, workload);
+    out.list(budgets, |o, Budget { service, moves, total }| {
+        o.number(service.0);
+        for most in [moves, total] {
+            o.maybe(most.as_ref(), |o, most| o.big(most.0));
+        }
+    });
+}
+
+fn tariff(out: &mut Out, tariff: &Tariff) {
+    let Tariff {
+        provider,
+        internet,
+        base_gb,
+        same_area,
+        other_area,
+        nat_per_gb,
+        nat_hourly,
+        dns_per_million,
+        address_hourly,
+        snapshot_per_gb,
+    } = tariff;
+    out.number(provider.0);
+    out.list(internet, |o, Tier { from_gb, per_gb }| {
+        o.number(*from_gb);
+        o.big(per_gb.0);
+    });
+    out.number(*base_gb);
+    for price in [same_area, other_area, nat_per_gb, nat_hourly, dns_per_million, address_hourly, snapshot_per_gb] {
+        out.big(price.0);
+    }
+}
+
+fn workload(out: &mut Out, workload: &Workload) {
+    let Workload {
+        class,
+        per_machine,
+        one_site,
+        response_bytes,
+        nat_bytes,
+        behind_nat,
+        dns_share,
+        addresses,
+        volume,
+        replication_bytes,
+        replicas,
+        replication_cpu,
+        overlap,
+        latency_price,
+        rtt_max,
+        rtt_mean_max,
+    } = workload;
+    out.number(class.0);
+    for number in [per_machine.0, *response_bytes, *nat_bytes, *volume, *replication_bytes, overlap.0] {
+        out.number(number);
+    }
+    out.number(*one_site);
+    out.number(*behind_nat);
+    out.number(dns_share.get());
+    out.number(*addresses);
+    out.list(replicas, |o, region| o.number(region.0));
+    out.number(replication_cpu.get());
+    out.big(latency_price.0);
+    for most in [rtt_max, rtt_mean_max] {
+        out.maybe(most.as_ref(), |o, most| o.number(most.0));
     }
 }
 

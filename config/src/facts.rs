@@ -1,6 +1,8 @@
 //! A fleet as a list of plain facts, for comparison: what each thing is called and what each of its keys says, in the
 //! words of the files. Every struct is taken apart in full, so that a new field cannot be forgotten. Refuses to judge.
 
+mod economics;
+
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Area, AreaIx, Check, CheckKind, Class, ClassMatch, ClientGroup, Endpoint, Fleet, FreezeWindow, Jurisdiction,
@@ -15,7 +17,7 @@ pub(crate) type Keys = BTreeMap<String, String>;
 /// are named by what a connection sees, so that a derived name does not make two of one.
 pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     let Fleet {
-        economics: _,
+        economics,
         revision: _,
         providers,
         areas,
@@ -60,6 +62,7 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
         all.insert(format!("ClientGroup {name}"), said);
     }
     all.insert("Rules".to_owned(), rules(said));
+    all.extend(economics.iter().flat_map(|said| economics::facts(said, fleet)));
     all
 }
 
@@ -99,7 +102,9 @@ fn listed<T: ToString>(items: impl Iterator<Item = T>) -> String {
     items.map(|i| i.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-fn money(PicoDollars(pico): PicoDollars) -> String {
+/// An amount that is not negative as the files write it, unrounded: `$0.087`.
+#[must_use]
+pub fn money(PicoDollars(pico): PicoDollars) -> String {
     let (whole, part) = (pico / 1_000_000_000_000, pico % 1_000_000_000_000);
     let part = format!("{part:012}");
     format!("${whole}.{:0<2}", part.trim_end_matches('0'))

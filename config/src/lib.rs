@@ -20,7 +20,9 @@ mod units;
 
 pub use compare::{Change, compare, guard};
 pub use database::{Database, DatabaseMember, DatabaseRoutes, load_database, load_databases};
+pub use facts::money as exact_dollars;
 pub use fault::{Fault, Faults, Severity};
+pub use lower::{TariffRow, shipped_tariffs};
 pub use read::load_dir;
 pub use schema::json_schema;
 
@@ -51,6 +53,8 @@ pub struct Loaded {
     pub policy: Vec<(String, String)>,
     /// Rego tests, as (path, text), sorted by path.
     pub policy_tests: Vec<(String, String)>,
+    /// Where each price of the fleet's tariffs comes from.
+    pub tariffs: Vec<TariffRow>,
     /// Every file as it was read, sorted by path: for hashing and audit.
     pub sources: Vec<(String, Vec<u8>)>,
 }
@@ -73,12 +77,15 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Fa
             parse::file(path, text, &mut raw, &mut sink);
         }
     }
-    let (mut fleet, policy) = lower::lower(raw, &mut sink);
+    let (mut fleet, policy, tariffs) = lower::lower(raw, &mut sink);
     let warnings = sink.finish()?;
     fleet.revision = canon::revision(&fleet);
     let sources = documents.into_iter().map(|(path, text)| (path, text.into_bytes())).collect();
-    Ok(Loaded { fleet, warnings, policy: policy.files, policy_tests: policy.tests, sources })
+    Ok(Loaded { fleet, warnings, policy: policy.files, policy_tests: policy.tests, tariffs, sources })
 }
+
+/// `prices.yaml`: the one file by which the example `payroll-priced` is more than [`example_payroll`].
+pub const EXAMPLE_PRICES: &str = include_str!("../examples/payroll-priced/prices.yaml");
 
 /// The shipped example `payroll` as (path, text): programs and tests need no path to it.
 #[must_use]

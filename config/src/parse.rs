@@ -7,8 +7,22 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// Every kind of document.
-const KINDS: [&str; 9] =
-    ["Provider", "Area", "Region", "Service", "Vantage", "Reference", "ClientGroup", "Rules", "Policy"];
+const KINDS: [&str; 14] = [
+    "Provider",
+    "Area",
+    "Region",
+    "Service",
+    "Vantage",
+    "Reference",
+    "ClientGroup",
+    "Rules",
+    "Policy",
+    "Economics",
+    "Pool",
+    "Workload",
+    "Budget",
+    "Tariff",
+];
 
 /// Reads every document of one YAML file into `raw`.
 pub(crate) fn file(name: &str, text: &str, raw: &mut Raw, sink: &mut Sink) {
@@ -106,6 +120,11 @@ fn typed(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) -> b
         "ClientGroup" => take(src, text, &mut raw.groups, sink),
         "Rules" => take(src, text, &mut raw.rules, sink),
         "Policy" => take(src, text, &mut raw.policies, sink),
+        "Economics" => take(src, text, &mut raw.economics, sink),
+        "Pool" => take(src, text, &mut raw.pools, sink),
+        "Workload" => take(src, text, &mut raw.workloads, sink),
+        "Budget" => take(src, text, &mut raw.budgets, sink),
+        "Tariff" => take(src, text, &mut raw.tariffs, sink),
         _ => false,
     }
 }
@@ -275,7 +294,7 @@ pub(crate) fn suggestion(given: &str, known: &[&str]) -> String {
     match near {
         Some((d, k)) if d <= 2.min(given.chars().count() / 2) => format!("did you mean `{k}`?"),
         None => "remove it".to_owned(),
-        Some(_) if known.len() > 12 => "declare it, or correct the name".to_owned(),
+        Some(_) if known.len() > KINDS.len() => "declare it, or correct the name".to_owned(),
         Some(_) => format!("use one of {}", known.iter().map(|k| format!("`{k}`")).collect::<Vec<_>>().join(", ")),
     }
 }

@@ -1,6 +1,10 @@
 //! The files' own shape: what serde reads, with the line of every value. Owns key names and the JSON schema's words;
 //! refuses unknown keys. Nothing here is checked for meaning: that is `lower`.
 
+mod economics;
+
+pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
+
 use crate::fault::Src;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer};
@@ -61,6 +65,10 @@ text_units! {
     ShareText r"^[0-9]+(\.[0-9]{1,2})? ?%$" "A share from 0 % to 100 %.";
     LoadText r"^[0-9]+(\.[0-9]{1,3})? ?rps$" "Requests per second: 200 rps.";
     MoneyText r"^\$ ?[0-9]+(\.[0-9]{1,12})?$" "US dollars: $0.35.";
+    SizeText r"^[0-9]+(\.[0-9]{1,3})? ?([KMGT]i?)?B$" "Bytes, by powers of 1024 as providers bill them: 300 B, 4 KB, 1.5 TB.";
+    PowerText r"^[0-9]+ ?W$" "Watts: 120 W.";
+    CarbonText r"^[0-9]+(\.[0-9]{1,3})? ?g/kWh$" "Grams of CO2e per kilowatt-hour: 350 g/kWh.";
+    DayText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$" "A day: 2026-09-20.";
     MomentText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}Z$" "A moment in UTC: 2026-12-24T00:00:00Z.";
 }
 
@@ -96,6 +104,11 @@ pub(crate) struct Raw {
     pub(crate) groups: Vec<Doc<ClientGroupSpec>>,
     pub(crate) rules: Vec<Doc<RulesSpec>>,
     pub(crate) policies: Vec<Doc<PolicySpec>>,
+    pub(crate) economics: Vec<Doc<EconomicsSpec>>,
+    pub(crate) pools: Vec<Doc<PoolSpec>>,
+    pub(crate) workloads: Vec<Doc<WorkloadSpec>>,
+    pub(crate) budgets: Vec<Doc<BudgetSpec>>,
+    pub(crate) tariffs: Vec<Doc<TariffSpec>>,
     /// (kind, name) of documents whose shape is wrong: a reference to one of these does not dangle.
     pub(crate) broken: BTreeSet<(String, String)>,
     /// Rego texts by path.

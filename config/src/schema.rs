@@ -1,7 +1,8 @@
 //! The JSON schema of the configuration files, made from the very types that read them.
 
 use crate::raw::{
-    AreaSpec, ClientGroupSpec, PolicySpec, ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec, ServiceSpec, VantageSpec,
+    AreaSpec, BudgetSpec, ClientGroupSpec, EconomicsSpec, PolicySpec, PoolSpec, ProviderSpec, ReferenceSpec,
+    RegionSpec, RulesSpec, ServiceSpec, TariffSpec, VantageSpec, WorkloadSpec,
 };
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
@@ -21,6 +22,11 @@ pub fn json_schema() -> Value {
         ("ClientGroup", g.subschema_for::<ClientGroupSpec>()),
         ("Rules", g.subschema_for::<RulesSpec>()),
         ("Policy", g.subschema_for::<PolicySpec>()),
+        ("Economics", g.subschema_for::<EconomicsSpec>()),
+        ("Pool", g.subschema_for::<PoolSpec>()),
+        ("Workload", g.subschema_for::<WorkloadSpec>()),
+        ("Budget", g.subschema_for::<BudgetSpec>()),
+        ("Tariff", g.subschema_for::<TariffSpec>()),
     ];
     let documents: Vec<Value> = kinds.iter().map(|(kind, spec)| document(kind, spec.as_value())).collect();
     json!({
@@ -33,7 +39,8 @@ pub fn json_schema() -> Value {
 
 fn document(kind: &str, spec: &Value) -> Value {
     let part = "[a-z0-9][a-z0-9._-]{0,62}";
-    let name = if kind == "Region" { format!("^{part}/{part}$") } else { format!("^{part}$") };
+    let name =
+        if matches!(kind, "Region" | "Pool" | "Workload") { format!("^{part}/{part}$") } else { format!("^{part}$") };
     json!({
         "type": "object",
         "additionalProperties": false,

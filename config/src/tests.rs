@@ -1,5 +1,6 @@
 //! Whole configurations: the example, many faults at once, the revision, the guard, the schema.
 
+mod economics;
 mod user_path;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Parsers of the units that people write: `500ms`, `60 %`, `200 rps`, `$0.35`, `2026-12-24T00:00:00Z`. Owns the
 //! only way from text to a domain unit; refuses what would have to be rounded.
 
-use tidegate_domain::{Bps, MilliRps, Millis, PicoDollars, Wall};
+use tidegate_domain::{Bps, GB, MilliRps, Millis, PicoDollars, Wall};
 
 /// What a correct text looks like; the fault's mend is made of it.
 pub(crate) type Expected = &'static str;
@@ -11,6 +11,11 @@ pub(crate) const SHARE: Expected = "a share from `0 %` to `100 %`, two decimals 
 pub(crate) const LOAD: Expected = "a load such as `200 rps`, three decimals at most";
 pub(crate) const MONEY: Expected = "an amount such as `$0.35`, not negative, twelve decimals at most";
 pub(crate) const MOMENT: Expected = "a moment in UTC such as `2026-12-24T00:00:00Z`";
+const SIZE: Expected = "whole bytes such as `300 B`, `4 KB` or `1.5 TB`, by powers of 1024, up to `10240 TB`";
+const GIGABYTES: Expected = "whole gigabytes such as `100 GB` or `10 TB`";
+const POWER: Expected = "whole watts such as `120 W`, up to `100000 W`";
+const CARBON: Expected = "an intensity such as `350 g/kWh`, up to `2500 g/kWh`";
+const DAY: Expected = "a day such as `2026-09-20`";
 
 /// Longest time that can be meant.
 const DURATION_MAX_MS: u128 = 3660 * 24 * 3_600_000;
@@ -78,6 +83,43 @@ pub(crate) fn money(text: &str) -> Result<PicoDollars, Expected> {
     let number = text.trim().strip_prefix('$').ok_or(MONEY)?.trim_start();
     let value = fixed(number, 12).filter(|v| *v <= MONEY_MAX_PICO).ok_or(MONEY)?;
     i128::try_from(value).map(PicoDollars).map_err(|_| MONEY)
+}
+
+/// `4 KB`, in bytes. Providers write GB and bill 2³⁰ bytes, so both spellings mean that.
+pub(crate) fn size(text: &str) -> Result<u64, Expected> {
+    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).ok_or(SIZE)?);
+    let shift = match unit.trim() {
+        "B" => 0,
+        "KB" | "KiB" => 10,
+        "MB" | "MiB" => 20,
+        "GB" | "GiB" => 30,
+        "TB" | "TiB" => 40,
+        _ => return Err(SIZE),
+    };
+    let milli = fixed(number.trim(), 3).ok_or(SIZE)? << shift;
+    u64::try_from(milli / 1_000).ok().filter(|bytes| milli.is_multiple_of(1_000) && *bytes <= 10 << 50).ok_or(SIZE)
+}
+
+/// `10 TB`, in GB.
+pub(crate) fn gigabytes(text: &str) -> Result<u64, Expected> {
+    size(text).ok().filter(|bytes| bytes.is_multiple_of(GB)).map(|bytes| bytes / GB).ok_or(GIGABYTES)
+}
+
+/// `120 W`.
+pub(crate) fn power(text: &str) -> Result<u32, Expected> {
+    let number = text.trim().strip_suffix('W').ok_or(POWER)?.trim_end();
+    fixed(number, 0).filter(|watts| *watts <= 100_000).map(|watts| watts as u32).ok_or(POWER)
+}
+
+/// `350 g/kWh`, in milligrams.
+pub(crate) fn carbon(text: &str) -> Result<u64, Expected> {
+    let number = text.trim().strip_suffix("g/kWh").ok_or(CARBON)?.trim_end();
+    fixed(number, 3).filter(|mg| *mg <= 2_500_000).map(|mg| mg as u64).ok_or(CARBON)
+}
+
+/// `2026-09-20`: its first moment in UTC.
+pub(crate) fn day(text: &str) -> Result<Wall, Expected> {
+    moment(&format!("{}T00:00:00Z", text.trim())).map_err(|_| DAY)
 }
 
 /// `2026-12-24T00:00:00Z`; whole seconds, years 1970 to 9999.
@@ -161,6 +203,7 @@ mod tests {
         #[test]
         fn no_text_panics(text in "\\PC{0,24}") {
             let _ = (duration(&text), share(&text), load(&text), money(&text), moment(&text), duration_or_none(&text));
+            let _ = (gigabytes(&text), power(&text), carbon(&text), day(&text));
         }
     }
 

@@ -4,10 +4,12 @@
 mod api;
 mod check;
 mod countries;
+mod economics;
 mod place;
 mod policy;
 mod rules;
 mod service;
+mod tariffs;
 mod text;
 mod user_path;
 
@@ -18,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Fleet, Name};
 
 pub(crate) use policy::Policy;
+pub use tariffs::{TariffRow, shipped_tariffs};
 
 /// Most entries of one kind; below what the domain's indexes can name.
 const FEW_MAX: usize = 65_000;
@@ -126,7 +129,7 @@ fn last_of<'a>(raw: &'a Raw, kind: &str) -> Option<(&'a Src, usize)> {
 }
 
 /// Everything that meaning can say about `raw`.
-pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy) {
+pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<TariffRow>) {
     sort(&mut raw.providers, "Provider", sink);
     sort(&mut raw.areas, "Area", sink);
     sort(&mut raw.regions, "Region", sink);
@@ -136,6 +139,11 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy) {
     sort(&mut raw.groups, "ClientGroup", sink);
     sort(&mut raw.rules, "Rules", sink);
     sort(&mut raw.policies, "Policy", sink);
+    sort(&mut raw.economics, "Economics", sink);
+    sort(&mut raw.pools, "Pool", sink);
+    sort(&mut raw.workloads, "Workload", sink);
+    sort(&mut raw.budgets, "Budget", sink);
+    sort(&mut raw.tariffs, "Tariff", sink);
     bounds(&raw, sink);
     let tables = Tables {
         providers: Table::new("Provider", names(&raw.providers), &raw),
@@ -149,7 +157,8 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy) {
     built.fleet.rules = rules::lower(&raw, sink);
     check::whole(&raw, &built, sink);
     let policy = policy::lower(&raw, sink);
-    (built.fleet, policy)
+    let (economics, tariffs) = economics::lower(&raw, &tables, &built, sink).unzip();
+    (Fleet { economics, ..built.fleet }, policy, tariffs.unwrap_or_default())
 }
 
 fn names<S>(docs: &[Doc<S>]) -> impl Iterator<Item = String> {

@@ -1,0 +1,113 @@
+//! The facts of money and carbon.
+
+use super::{Keys, keys, listed, money};
+use tidegate_domain::{Budget, Economics, Fleet, Millis, Pool, Tariff, Tier, Workload};
+
+pub(super) fn facts(economics: &Economics, fleet: &Fleet) -> Vec<(String, Keys)> {
+    let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets } = economics;
+    let general = keys([
+        ("tick", time(*tick)),
+        ("hour", time(*hour)),
+        ("carbonPrice", money(*carbon_price)),
+        ("carbonMethod", carbon_method.word().to_owned()),
+    ]);
+    let mut all = vec![("Economics".to_owned(), general)];
+    for Pool { region, list_price, spot_share, spare, watts, carbon } in pools {
+        let said = keys([
+            ("listPrice", money(*list_price)),
+            ("spotShare", spot_share.to_string()),
+            ("spare", spare.to_string()),
+            ("power", format!("{watts} W")),
+            ("carbon", maybe(*carbon, |mg| format!("{}.{:03} g/kWh", mg / 1_000, mg % 1_000))),
+        ]);
+        all.push((format!("Pool {}", fleet.regions[region.at()].name), said));
+    }
+    for Budget { service, moves, total } in budgets {
+        let said = keys([("moves", maybe(*moves, money)), ("total", maybe(*total, money))]);
+        all.push((format!("Budget {}", fleet.services[service.at()].name), said));
+    }
+    all.extend(tariffs.iter().map(|t| tariff(t, fleet)));
+    all.extend(workloads.iter().map(|w| workload(w, fleet)));
+    all
+}
+
+fn tariff(tariff: &Tariff, fleet: &Fleet) -> (String, Keys) {
+    let Tariff {
+        provider,
+        internet,
+        base_gb,
+        same_area,
+        other_area,
+        nat_per_gb,
+        nat_hourly,
+        dns_per_million,
+        address_hourly,
+        snapshot_per_gb,
+    } = tariff;
+    let tier = |Tier { from_gb, per_gb }: &Tier| format!("{} from {from_gb} GB", money(*per_gb));
+    let said = keys([
+        ("internet", listed(internet.iter().map(tier))),
+        ("baseVolume", format!("{base_gb} GB")),
+        ("sameArea", money(*same_area)),
+        ("otherArea", money(*other_area)),
+        ("nat", money(*nat_per_gb)),
+        ("natGateway", money(*nat_hourly)),
+        ("dns", money(*dns_per_million)),
+        ("address", money(*address_hourly)),
+        ("snapshot", money(*snapshot_per_gb)),
+    ]);
+    (format!("Tariff {}", fleet.providers[provider.at()].name), said)
+}
+
+fn workload(workload: &Workload, fleet: &Fleet) -> (String, Keys) {
+    let Workload {
+        class,
+        per_machine,
+        one_site,
+        response_bytes,
+        nat_bytes,
+        behind_nat,
+        dns_share,
+        addresses,
+        volume,
+        replication_bytes,
+        replicas,
+        replication_cpu,
+        overlap,
+        latency_price,
+        rtt_max,
+        rtt_mean_max,
+    } = workload;
+    let said = keys([
+        ("perMachine", per_machine.to_string()),
+        ("oneSite", one_site.to_string()),
+        ("response", size(*response_bytes)),
+        ("nat", size(*nat_bytes)),
+        ("behindNat", behind_nat.to_string()),
+        ("dnsShare", dns_share.to_string()),
+        ("addresses", addresses.to_string()),
+        ("volume", size(*volume)),
+        ("replicationPerHour", size(*replication_bytes)),
+        ("replicas", format!("[{}]", listed(replicas.iter().map(|r| &fleet.regions[r.at()].name)))),
+        ("replicationCpu", replication_cpu.to_string()),
+        ("overlap", time(*overlap)),
+        ("latencyPrice", money(*latency_price)),
+        ("rttMax", maybe(*rtt_max, time)),
+        ("rttMeanMax", maybe(*rtt_mean_max, time)),
+    ]);
+    (format!("Workload {}", fleet.class_name(*class)), said)
+}
+
+fn maybe<T>(value: Option<T>, words: impl Fn(T) -> String) -> String {
+    value.map_or_else(|| "none".to_owned(), words)
+}
+
+fn time(span: Millis) -> String {
+    format!("{} ms", span.0)
+}
+
+/// In the largest unit of which it is a whole number.
+fn size(bytes: u64) -> String {
+    let steps = (bytes.max(1).trailing_zeros() / 10).min(4);
+    format!("{} {}", bytes >> (10 * steps), ["B", "KB", "MB", "GB", "TB"][steps as usize])
+}

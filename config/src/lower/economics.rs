@@ -1,0 +1,257 @@
+//! Economics, pools, workloads and budgets, and what of them contradicts the rest of the fleet.
+
+use super::tariffs::{self, TariffRow};
+use super::text::unit;
+use super::{Built, Table, Tables, names};
+use crate::fault::{Sink, Src};
+use crate::parse::suggestion;
+use crate::raw::{At, BudgetSpec, Doc, EconomicsSpec, PoolSpec, Raw, WorkloadSpec};
+use crate::units::{self, Expected};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{
+    Bps, Budget, CarbonMethod, ClassIx, Economics, Fleet, MilliRps, Millis, PicoDollars, Pool, RegionIx, ServiceIx,
+    Workload,
+};
+
+const TICK_MIN: Millis = Millis(100);
+const HOUR_MIN: Millis = Millis(60 * TICK_MIN.0);
+
+/// Reads the keys below `spec` of one document.
+pub(super) struct Spec<'a>(pub(super) &'a Src, pub(super) &'a mut Sink);
+
+type Parse<T> = fn(&str) -> Result<T, Expected>;
+
+impl Spec<'_> {
+    pub(super) fn read<T: Default>(&mut self, text: &At<impl AsRef<str>>, parse: Parse<T>, key: &str) -> T {
+        unit(text, parse, self.0, &format!("spec.{key}"), self.1)
+    }
+    /// None also beside a fault, so that no second one is made of a stand-in.
+    pub(super) fn maybe<T: Default>(
+        &mut self,
+        text: &Option<At<impl AsRef<str>>>,
+        parse: Parse<T>,
+        key: &str,
+    ) -> Option<T> {
+        let text = text.as_ref()?;
+        Some(self.read(text, parse, key)).filter(|_| parse(text.value.as_ref()).is_ok())
+    }
+    fn or_zero<T: Default>(&mut self, text: &Option<At<impl AsRef<str>>>, parse: Parse<T>, key: &str) -> T {
+        self.maybe(text, parse, key).unwrap_or_default()
+    }
+    pub(super) fn error<T>(&mut self, at: &At<T>, key: &str, what: &str, mend: &str) {
+        self.1.error(self.0, at.line, &format!("spec.{key}"), what, mend);
+    }
+    fn warn<T>(&mut self, at: &At<T>, key: &str, what: &str, mend: &str) {
+        self.1.warn(self.0, at.line, &format!("spec.{key}"), what, mend);
+    }
+}
+
+pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) -> Option<(Economics, Vec<TariffRow>)> {
+    let doc = the_one(raw, sink)?;
+    let (fleet, mut all) = (&built.fleet, general(&doc.spec, &mut Spec(&doc.src, sink)));
+    for doc in &raw.pools {
+        let Some(at) = tables.regions.at(&doc.name, &doc.src, "name", sink) else { continue };
+        if fleet.regions[at].vantage_only {
+            sink.error(&doc.src, doc.name.line, "name", "a place for vantages only carries nothing", "remove the pool");
+        }
+        all.pools.push(pool(doc, at.into(), all.carbon_price, sink));
+    }
+    let classes: BTreeMap<String, ClassIx> =
+        (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect();
+    for doc in &raw.workloads {
+        if let Some(class) = classes.get(&doc.name.value) {
+            let made = workload(doc, *class, tables, sink);
+            if !built.doubtful {
+                contradictions(doc, &made, fleet, &mut Spec(&doc.src, sink));
+            }
+            all.workloads.push(made);
+        } else if !raw.misses("Service") {
+            let mend = suggestion(&doc.name.value, &classes.keys().map(String::as_str).collect::<Vec<_>>());
+            sink.error(&doc.src, doc.name.line, "name", format!("there is no class `{}`", doc.name.value), &mend);
+        }
+    }
+    all.workloads.sort_by_key(|w| w.class);
+    let services = Table::new("Service", names(&raw.services), raw);
+    for doc in &raw.budgets {
+        let Some(at) = services.at(&doc.name, &doc.src, "name", sink) else { continue };
+        if !built.doubtful && fleet.services[at].classes.iter().all(|c| all.workload(*c).is_none()) {
+            let what = "no class of the service has a workload: nothing counts against its budget";
+            sink.warn(&doc.src, doc.name.line, "name", what, "declare a Workload, or remove the budget");
+        }
+        all.budgets.push(budget(doc, at.into(), sink));
+    }
+    let (tariffs, rows) = tariffs::lower(doc, raw, tables, sink);
+    all.tariffs = tariffs;
+    if !built.doubtful {
+        gaps(doc, &all, fleet, sink);
+    }
+    Some((all, rows))
+}
+
+fn the_one<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<EconomicsSpec>> {
+    fn first<S>(docs: &[Doc<S>]) -> Option<(&Src, usize)> {
+        docs.first().map(|doc| (&doc.src, doc.name.line))
+    }
+    for doc in raw.economics.iter().skip(1) {
+        let what = format!("a fleet has one document of kind Economics; `{}` is another", doc.name.value);
+        sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
+    }
+    let needs = first(&raw.pools).or(first(&raw.workloads)).or(first(&raw.budgets)).or(first(&raw.tariffs));
+    if let Some((src, line)) = needs.filter(|_| raw.economics.is_empty() && !raw.misses("Economics")) {
+        let mend = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::EDITION);
+        sink.error(src, line, "kind", "nothing is weighed without a document of kind Economics", &mend);
+    }
+    raw.economics.first()
+}
+
+fn general(raw: &EconomicsSpec, spec: &mut Spec) -> Economics {
+    let hour = spec.maybe(&raw.hour, units::duration, "hour").unwrap_or(Millis::HOUR);
+    if let Some(at) = raw.hour.as_ref().filter(|_| hour != Millis::HOUR) {
+        if (HOUR_MIN..Millis::HOUR).contains(&hour) {
+            spec.warn(
+                at,
+                "hour",
+                &format!("{hour} is booked as an hour"),
+                "remove the key, unless this is a rehearsal",
+            );
+        } else {
+            spec.error(at, "hour", &format!("{hour} cannot stand for an hour"), "write 6s to 1h");
+        }
+    }
+    // Forecasts are learned by quarters of an hour.
+    let (tick, most) =
+        (spec.maybe(&raw.tick, units::duration, "tick").unwrap_or(Millis(hour.0 / 60)), Millis(hour.0 / 4));
+    if let Some(at) = raw.tick.as_ref().filter(|_| !(TICK_MIN..=most).contains(&tick)) {
+        spec.error(at, "tick", &format!("nothing can be weighed every {tick}"), &format!("write {TICK_MIN} to {most}"));
+    }
+    let method = |text: &str| {
+        let all = [CarbonMethod::AverageLifecycle, CarbonMethod::AverageDirect, CarbonMethod::Marginal];
+        all.into_iter().find(|m| m.word() == text).ok_or("`average-lifecycle`, `average-direct` or `marginal`")
+    };
+    let carbon_method = spec.or_zero(&raw.carbon_method, method, "carbonMethod");
+    let carbon_price = spec.or_zero(&raw.carbon_price, units::money, "carbonPrice");
+    Economics { tick, hour, carbon_price, carbon_method, ..Economics::default() }
+}
+
+fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: &mut Sink) -> Pool {
+    let (raw, mut spec) = (&doc.spec, Spec(&doc.src, sink));
+    let pool = Pool {
+        region,
+        list_price: spec.read(&raw.list_price, units::money, "listPrice"),
+        spot_share: spec.or_zero(&raw.spot_share, units::share, "spotShare"),
+        spare: spec.or_zero(&raw.spare, units::share, "spare"),
+        watts: spec.or_zero(&raw.power, units::power, "power"),
+        carbon: spec.maybe(&raw.carbon, units::carbon, "carbon"),
+    };
+    if let Some(at) = raw.spare.as_ref().filter(|_| pool.spare > Bps::ZERO && pool.spot_share == Bps::ZERO) {
+        spec.warn(at, "spare", "without spot machines none is kept spare", "state `spotShare`, or remove the key");
+    }
+    if pool.spot_share > Bps::ZERO && units::money(&raw.list_price.value.0) == Ok(PicoDollars::ZERO) {
+        let mend = "state the price on demand, or remove `spotShare`";
+        spec.error(&raw.list_price, "listPrice", "beside $0 no spot price would be believed", mend);
+    }
+    if raw.power.is_none() && carbon_price > PicoDollars::ZERO {
+        let what = "missing: carbon has a price, and this pool would seem to emit none";
+        spec.error(&doc.name, "power", what, "state what a machine draws, as `120 W`");
+    }
+    pool
+}
+
+fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut Sink) -> Workload {
+    let raw = &doc.spec;
+    let replicas = raw.replicas.iter().filter_map(|name| tables.regions.at(name, &doc.src, "spec.replicas", sink));
+    let mut replicas: Vec<RegionIx> = replicas.map(RegionIx::from).collect();
+    replicas.sort();
+    let mut spec = Spec(&doc.src, sink);
+    if units::load(&raw.per_machine.value.0) == Ok(MilliRps(0)) {
+        spec.error(&raw.per_machine, "perMachine", "no number of such machines is enough", "write a load above 0");
+    }
+    Workload {
+        class,
+        per_machine: spec.read(&raw.per_machine, units::load, "perMachine"),
+        one_site: raw.one_site.as_ref().is_some_and(|at| at.value),
+        response_bytes: spec.or_zero(&raw.response, units::size, "response"),
+        nat_bytes: spec.or_zero(&raw.nat, units::size, "nat"),
+        behind_nat: raw.behind_nat,
+        dns_share: spec.or_zero(&raw.dns_share, units::share, "dnsShare"),
+        addresses: raw.addresses.map_or(0, u32::from),
+        volume: spec.or_zero(&raw.volume, units::size, "volume"),
+        replication_bytes: spec.or_zero(&raw.replication_per_hour, units::size, "replicationPerHour"),
+        replicas,
+        replication_cpu: spec.or_zero(&raw.replication_cpu, units::share, "replicationCpu"),
+        overlap: spec.or_zero(&raw.overlap, units::duration, "overlap"),
+        latency_price: spec.or_zero(&raw.latency_price, units::money, "latencyPrice"),
+        rtt_max: spec.maybe(&raw.rtt_max, units::duration, "rttMax"),
+        rtt_mean_max: spec.maybe(&raw.rtt_mean_max, units::duration, "rttMeanMax"),
+    }
+}
+
+fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec: &mut Spec) {
+    let (raw, class) = (&doc.spec, &fleet.classes[made.class.at()]);
+    if let Some(at) = raw.one_site.as_ref().filter(|at| at.value) {
+        if class.provider_share_max < Bps::FULL {
+            let what = format!("one site is 100 % at one provider, and the class allows {}", class.provider_share_max);
+            spec.error(at, "oneSite", &what, "remove this key, or the class's `providerShareMax`");
+        }
+        if fleet.rules.min_regions_on > 1 {
+            let what = format!("the rules keep every class in {} regions", fleet.rules.min_regions_on);
+            spec.error(at, "oneSite", &what, "remove this key, or write `minRegionsOn: 1`");
+        }
+    }
+    for region in made.replicas.iter().filter(|r| !fleet.permits(made.class, **r)).map(|r| &fleet.regions[r.at()]) {
+        let what = format!("`{}` stands in {}, where the class may not be", region.name, region.jurisdiction);
+        spec.error(&raw.replicas[0], "replicas", &what, "name a region in a permitted country");
+    }
+    if let Some(at) = raw.replication_per_hour.as_ref().filter(|_| raw.replicas.is_empty()) {
+        spec.error(at, "replicationPerHour", "it is sent nowhere", "name the regions in `replicas`");
+    }
+    for (at, most, key) in
+        [(&raw.rtt_max, made.rtt_max, "rttMax"), (&raw.rtt_mean_max, made.rtt_mean_max, "rttMeanMax")]
+    {
+        if let (Some(at), Some(Millis(0))) = (at, most) {
+            spec.error(at, key, "no region is so near", "write a time above 0, or remove the key");
+        }
+    }
+    if class.migration_cost == PicoDollars::ZERO && raw.volume.is_none() && raw.overlap.is_none() {
+        let what = "a move costs nothing, so it needs no evidence beyond `economicMargin`";
+        spec.warn(&doc.name, "overlap", what, "state `overlap`, `volume` or the class's `migrationCost`");
+    }
+}
+
+fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget {
+    let (raw, mut spec) = (&doc.spec, Spec(&doc.src, sink));
+    let (moves, total) = (spec.maybe(&raw.moves, units::money, "moves"), spec.maybe(&raw.total, units::money, "total"));
+    if raw.moves.is_none() && raw.total.is_none() {
+        spec.error(&doc.name, "total", "the budget limits nothing", "state `moves`, `total` or both");
+    }
+    if let Some(at) = raw.moves.as_ref().filter(|_| total.is_some() && moves > total) {
+        spec.error(at, "moves", "it is more than `total`, of which it is a part", "lower it, or raise `total`");
+    }
+    Budget { service, moves, total }
+}
+
+/// What is left out would look cheap beside what is stated.
+fn gaps(doc: &Doc<EconomicsSpec>, all: &Economics, fleet: &Fleet, sink: &mut Sink) {
+    let mut warn = |what: String, mend| sink.warn(&doc.src, doc.name.line, "name", what, mend);
+    if all.workloads.is_empty() {
+        warn("no class has a workload: nothing is weighed".to_owned(), "declare a document of kind Workload");
+    }
+    let weighed = |class: &ClassIx, region| all.workload(*class).is_some() && fleet.permits(*class, region);
+    let used =
+        fleet.endpoints.iter().filter(|e| fleet.services[e.service.at()].classes.iter().any(|c| weighed(c, e.region)));
+    for region in used.map(|e| e.region).filter(|r| all.pool(*r).is_none()).collect::<BTreeSet<_>>() {
+        let name = &fleet.regions[region.at()].name;
+        warn(
+            format!("`{name}` has no pool: its `costPerMillion` is held against full costs"),
+            "declare a Pool of that name",
+        );
+    }
+    let providers: BTreeSet<_> = all.pools.iter().map(|pool| fleet.provider_of(pool.region)).collect();
+    for provider in providers.into_iter().filter(|p| !all.tariffs.is_empty() && all.tariff(*p).is_none()) {
+        let name = &fleet.providers[provider.at()].name;
+        warn(
+            format!("`{name}` has no tariff: its bytes would be free"),
+            "declare a Tariff of that name; `spec: {}` if they are",
+        );
+    }
+}

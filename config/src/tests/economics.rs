@@ -1,0 +1,117 @@
+//! Money and carbon: units, contradictions, the shipped tariffs, and that every key reaches the revision and the diff.
+
+use crate::{EXAMPLE_PRICES, Faults, Loaded, compare, example_payroll, load_dir, load_documents, shipped_tariffs};
+use tidegate_domain::{GB, Millis, PicoDollars};
+
+const OWN: &str = "---\napiVersion: tidegate/v1\nkind: Tariff\nname: aws\nspec:\n  \
+    internet: { price: $0.04, tiers: [{ from: 1 TB, price: $0.03 }], source: contract, date: 2026-03-01 }\n";
+
+fn priced(from: &str, to: &str) -> Result<Loaded, Faults> {
+    let text = format!("{EXAMPLE_PRICES}{OWN}");
+    assert!(text.contains(from), "there is no `{from}`");
+    load_documents([example_payroll(), vec![("prices.yaml".to_owned(), text.replacen(from, to, 1))]].concat())
+}
+
+#[test]
+fn revisions_stay_what_they_were() {
+    let of = |name: &str| {
+        let loaded = load_dir(&std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)).unwrap();
+        assert_eq!(loaded.warnings, []);
+        loaded.fleet.revision.to_string()
+    };
+    assert_eq!([of("payroll"), of("payroll-priced")], ["eed4364bb840", "REV2"]);
+}
+
+#[test]
+fn units_are_read_and_a_row_of_the_fleet_stands_over_the_shipped_one() {
+    let loaded = priced("1 GB", "1.5 TiB").unwrap();
+    let economics = loaded.fleet.economics.unwrap();
+    let (eu, aws, pool) = (&economics.workloads[0], &economics.tariffs[0], &economics.pools[1]);
+    assert_eq!((eu.volume, eu.response_bytes, economics.tick), (1_536 * GB, 4_096, Millis(60_000)));
+    assert_eq!((pool.watts, pool.carbon), (120, Some(350_000)));
+    let tiers: Vec<_> = aws.internet.iter().map(|tier| format!("{} {}", tier.from_gb, tier.per_gb)).collect();
+    assert_eq!(tiers, ["0 $0.04", "1024 $0.03"]);
+    assert_eq!((aws.base_gb, aws.nat_per_gb), (100, PicoDollars(45_000_000_000)));
+    assert_eq!((loaded.tariffs.len(), loaded.tariffs[0].source.as_str()), (24, "contract"));
+    assert_eq!(loaded.tariffs[1..], shipped_tariffs()[1..]);
+}
+
+#[test]
+fn every_key_changes_the_revision_and_is_one_line_of_the_diff() {
+    let old = priced("", "").unwrap().fleet;
+    for (from, to, line) in [
+        ("$100", "$101", "Economics carbonPrice: $100.00 -> $101.00"),
+        ("average-lifecycle", "marginal", "carbonMethod"),
+        ("$100", "$100\n  tick: 5min", "tick"),
+        ("$100", "$100\n  tick: 1min\n  hour: 10min", "hour"),
+        ("$0.40", "$0.400001", "Pool aws/eu-central-1 listPrice: $0.40 -> $0.400001"),
+        ("80 %", "70 %", "spotShare"),
+        ("10 %", "11 %", "spare"),
+        ("120 W", "121 W", "power"),
+        (", carbon: 350 g/kWh", "", "carbon: 350.000 g/kWh -> none"),
+        ("5 rps", "6 rps", "perMachine"),
+        ("4 KB", "4097 B", "Workload payroll/eu response: 4 KB -> 4097 B"),
+        ("512 B", "0 B", "nat: 512 B -> 0 B"),
+        ("2 %", "3 %", "dnsShare"),
+        ("addresses: 2", "addresses: 3", "addresses"),
+        ("1 GB", "2 GB", "volume"),
+        ("[aws/eu-central-1]", "[azure/westeurope]", "replicas"),
+        ("200 MB", "1 GB", "replicationPerHour"),
+        ("8min", "9min", "overlap"),
+        ("8min", "8min\n  behindNat: true", "behindNat"),
+        ("8min", "8min\n  replicationCpu: 5 %", "replicationCpu"),
+        ("8min", "8min\n  latencyPrice: $1", "latencyPrice"),
+        ("8min", "8min\n  rttMax: 50ms", "rttMax"),
+        ("8min", "8min\n  rttMeanMax: 50ms", "rttMeanMax"),
+        ("$200", "$0", "Budget payroll moves"),
+        ("$15000", "$300", "total"),
+        ("1 TB", "2 TB", "Tariff aws internet"),
+        ("  internet:", "  baseVolume: 5 TB\n  internet:", "baseVolume"),
+        ("  internet:", "  dns: { price: $1, source: x, date: 2026-01-01 }\n  internet:", "dns: $0.40 -> $1.00"),
+    ] {
+        let change = compare(&old, &priced(from, to).unwrap().fleet);
+        assert!(!change.same && change.changes.len() == 1 && change.changes[0].contains(line), "{to}: {change}");
+    }
+    assert!(compare(&old, &priced("2026-03-01", "2026-04-01").unwrap().fleet).same);
+}
+
+#[test]
+fn what_cannot_be_meant_is_named_with_its_key() {
+    let general = EXAMPLE_PRICES.split("---").next().unwrap();
+    for (from, to, said) in [
+        (general, "", "without a document of kind Economics"),
+        ("tariffs: 2026-12", "tariffs: latest", "prices.yaml:7: spec.tariffs: no table `latest`"),
+        ("$100", "$100\n  tick: 0s", "spec.tick"),
+        ("$100", "$100\n  tick: 16min", "spec.tick"),
+        ("$100", "$100\n  hour: 0s", "spec.hour"),
+        ("average-lifecycle", "market", "spec.carbonMethod"),
+        ("name: aws/us-east-1", "name: aws/us-east-2", "did you mean `aws/us-east-1`"),
+        ("name: aws/us-east-1", "name: outside/frankfurt", "vantages only"),
+        ("$0.40", "$0", "no spot price would be believed"),
+        (", power: 120 W", "", "spec.power: missing"),
+        ("350 g/kWh", "3500 g/kWh", "spec.carbon"),
+        ("payroll/apac", "payroll/apec", "did you mean `payroll/apac`"),
+        ("5 rps", "0 rps", "spec.perMachine"),
+        ("512 B", "0.1 KB", "spec.nat"),
+        ("8min", "8min\n  oneSite: true", "the class allows 60 %"),
+        ("8min", "8min\n  rttMax: 0ms", "spec.rttMax"),
+        ("[aws/eu-central-1]", "[gcp/europe-west1]", "stands in BE, where the class may not be"),
+        ("[aws/eu-central-1]", "[]", "sent nowhere"),
+        ("$15000", "$100", "spec.moves"),
+        ("1 TB", "0 GB", "spec.internet.tiers[0]"),
+        ("  internet:", "  nat:", "only `internet` has tiers"),
+        ("2026-03-01", "2026-02-30", "spec.internet.date"),
+    ] {
+        let faults = priced(from, to).map(drop).expect_err(to);
+        assert!(faults.errors() == 1 && faults.to_string().contains(said), "{to}: {faults}");
+    }
+    for (from, to, said) in [
+        ("tariffs: 2026-12", "tariffs: none", "`azure` has no tariff"),
+        (EXAMPLE_PRICES.split("---").nth(1).unwrap(), "\n", "`aws/eu-central-1` has no pool"),
+        (", overlap: 10min", "", "a move costs nothing"),
+        ("$100", "$100\n  hour: 1min", "rehearsal"),
+    ] {
+        let warnings = priced(from, to).unwrap().warnings;
+        assert!(warnings.iter().any(|w| w.to_string().contains(said)), "{to}: {warnings:?}");
+    }
+}
