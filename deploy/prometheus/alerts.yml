@@ -433,3 +433,53 @@ groups:
           summary: A database would not outlive the next fault
           description: "It serves. `tidegate replicas` says which, and what is missing."
           runbook: docs/runbooks/database-at-risk.md
+  - name: tidegate-cost
+    rules:
+      - alert: TidegateFeedFailing
+        expr: tidegate_cost_feeds_failing > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: A feed of prices, carbon, demand or evictions fails
+          description: "Its last figures stand while they are fresh. `tidegate cost feeds` says why."
+          runbook: docs/runbooks/feeds.md
+      - alert: TidegatePricesStale
+        expr: tidegate_cost_pools_stale > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: A figure of a pool is stale or missing
+          description: "Money moves nothing to or from there. Safety moves go on."
+          runbook: docs/runbooks/feeds.md
+      - alert: TidegateReadingsNotBelieved
+        expr: increase(tidegate_cost_readings_total{outcome!~"believed|late"}[70m]) > 0
+        for: 90m
+        labels: { severity: ticket }
+        annotations:
+          summary: Readings of a feed do not fit the fleet
+          description: "`tidegate cost feeds` says which."
+          runbook: docs/runbooks/unbelieved.md
+      - alert: TidegateBudgetPassed
+        expr: tidegate_cost_budgets_passed > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: A service is over a budget of this month
+          description: "No request is refused for it. `tidegate cost report` says which."
+          runbook: docs/runbooks/budget.md
+      - alert: TidegateEvictionsGoOn
+        expr: tidegate_cost_endpoints_evicted > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: Machines have been under notices of eviction for 15 minutes
+          description: "They carry nothing. Look whether the rest has room."
+          runbook: docs/runbooks/eviction.md
+      - alert: TidegateBooksNotKept
+        expr: tidegate_cost_unkept > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: The books of weighing, or the history, cannot be written
+          description: "A restart would lose them."
+          runbook: docs/runbooks/books.md

@@ -13,8 +13,9 @@ use tidegate_controller::{Answer, Ask, Candidate, Denial, Input, Model, Ticket};
 use tidegate_driven::Databases;
 use tidegate_gossip::join::Invitations;
 use tidegate_identity::Identity;
+use tidegate_market::Market;
 use tidegate_paging::Paging;
-use tidegate_peers::{Events, Home, Names, Peers};
+use tidegate_peers::{Events, Home, Names, Peers, refusal};
 use tidegate_record::Entry;
 use tidegate_store::Store;
 use tidegate_translate::names::Addresses;
@@ -49,6 +50,7 @@ pub(crate) struct App {
     pub(crate) paging: Arc<Paging>,
     /// Databases whose failover this server drives now.
     pub(crate) databases: Arc<Databases>,
+    pub(crate) market: Arc<Market>,
     /// Another server has taken the store.
     pub(crate) stopped: AtomicBool,
     /// Join tokens that are open here.
@@ -79,6 +81,7 @@ impl App {
             peers,
             names,
             store,
+            market: Arc::new(Market::new(inputs.clone(), clock::now)),
             inputs,
             tokens: ArcSwap::from_pointee(tokens),
             events: Events::default(),
@@ -151,41 +154,5 @@ impl Home for App {
     }
     fn told(&self, entries: &[Entry]) {
         self.events.fill(entries);
-    }
-}
-
-/// A denial as the API says it.
-pub(crate) fn refusal(denial: Denial) -> ApiError {
-    use tidegate_controller::DenialKind as K;
-    let Denial { kind, why, lift, details, elsewhere } = denial;
-    let code = match kind {
-        K::NotFound => Code::NotFound,
-        K::BadRequest => Code::BadRequest,
-        K::Unsafe => Code::DrainRefused,
-        K::Covered => Code::RestoreRefused,
-        K::TooMany => Code::TooManyDrains,
-        K::Checker => Code::PlanRefused,
-        K::Removes => Code::ReloadRefused,
-        K::Raced => Code::ReloadRaced,
-        K::Gap => Code::GapRefused,
-        K::OnTrial => Code::OnTrial,
-        K::NobodyTries => Code::NobodyTries,
-        K::Full => Code::StoreFull,
-        K::Unavailable => Code::StoreUnavailable,
-        K::NotReady => Code::NotReady,
-        K::Follows => Code::Follows,
-    };
-    let error = ApiError::new(code, why, lift).with_details(details).with_elsewhere(elsewhere);
-    match kind {
-        K::Full | K::Unavailable | K::NotReady | K::Raced | K::Follows | K::OnTrial => error.retryable(),
-        K::NotFound
-        | K::BadRequest
-        | K::Unsafe
-        | K::Covered
-        | K::TooMany
-        | K::Checker
-        | K::Removes
-        | K::Gap
-        | K::NobodyTries => error,
     }
 }

@@ -65,6 +65,8 @@ pub(crate) struct Serve {
     /// Folder with the files of databases whose failover this server drives, while it drives the fleet; needs an etcd.
     #[arg(long, value_name = "DIR")]
     pub(crate) databases: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) market: tidegate_market::Flags,
     /// Token file, mode 0600: a line each, written by `xds-server token`.
     #[arg(long)]
     pub(crate) tokens: Option<PathBuf>,

@@ -88,12 +88,12 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     tasks.spawn(Identity::watch(app.identity.clone()).map(Ok));
     let (door, tokens) = (Arc::clone(&app), app.flags.tokens.clone().unwrap_or_default());
     tasks.spawn(tidegate_identity::follow(tokens, move |lines| door.let_in(lines)).map(Ok));
-    look_on(&app, &mut tasks)?;
+    let books = look_on(&app, &mut tasks)?;
     app.peers.ready(persist::root_of(&candidate.sources), candidate.clone());
     let loaded = persist::load(&*store, candidate, env!("CARGO_PKG_VERSION"))?;
     app.names.start(hosts(&loaded.candidate.fleet)).await;
     let mut the_loop = Loop::new(Arc::clone(&app), groups, fleet_out);
-    the_loop.take(vec![Input::Loaded(Box::new(loaded))]).await;
+    the_loop.take([Input::Loaded(Box::new(loaded))].into_iter().chain(books).collect()).await;
     let ended = tokio::select! {
         ended = the_loop.run(input_in, load_in) => ended,
         Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a part of the server ended")),
@@ -108,12 +108,13 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     ending.cancel();
     let _ = gossip_task.await;
     tasks.shutdown().await;
+    app.market.close(app.model.load_full()).await;
     ended
 }
 
-/// Starts what acts on the newest picture: alerts, and failovers of databases.
-fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<()> {
-    let [paged, driven] = [app, app].map(Arc::clone);
+/// Starts what acts on the newest picture: alerts, failovers of databases, and feeds. Gives the books of before.
+fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
+    let [paged, driven, priced] = [app, app, app].map(Arc::clone);
     tasks.spawn(Arc::clone(&app.paging).run(move || Some((paged.model.load_full()?, paged.databases.outages()))));
     let App { store, identity, inputs, flags, databases, .. } = &**app;
     let (store, identity, inputs) = (Arc::clone(store), identity.clone(), inputs.clone());
@@ -121,7 +122,10 @@ fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<()> {
     let ground = Ground { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs, engine, peers };
     let (dir, model) = (flags.databases.as_deref(), move || driven.model.load_full());
     tasks.spawn(tidegate_driven::drive(dir, ground, Arc::clone(databases), model)?.map(Ok));
-    Ok(())
+    let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());
+    let (books, readings) = app.market.open(&flags.market, &flags.name, beside)?;
+    tasks.spawn(Arc::clone(&app.market).run(readings, move || priced.model.load_full()).map(Ok));
+    Ok(books)
 }
 
 /// Waits until no edge is connected any more, but not longer than `limit`.

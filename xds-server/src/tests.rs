@@ -487,7 +487,7 @@ async fn a_scrape_shows_whole_values_and_counters_as_counters() -> Result<()> {
             let (engine, gossip) = (&app.engine, &app.gossip.load_full());
             let (model, store, servers, present) = (model.as_deref(), &store, &[], &[]);
             let scene = crate::metrics::Scene { model, engine, store, unresolved: 0, gossip, servers, present };
-            let others = app.paging.page() + &app.databases.page();
+            let others = app.paging.page() + &app.databases.page() + &app.market.page(model);
             let count = |page: String| page.lines().filter(|l| !l.starts_with('#')).count();
             let page = |_| app.metrics.page(&scene).map_or(0, |p| count(p + &others));
             (0..50).map(page).collect()

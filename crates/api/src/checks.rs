@@ -36,6 +36,8 @@ pub struct Seen {
     pub certificate_days: Option<i64>,
     /// Alertmanagers that this server tells its alerts.
     pub pagers: Vec<Pager>,
+    /// Of feeds, prices, budgets and notices, where there are any.
+    pub cost: Vec<CheckLine>,
 }
 
 /// All checks.
@@ -49,6 +51,7 @@ pub fn checks(status: &Status, seen: &Seen) -> Checks {
     checks.push(driver(status.driver.as_ref()));
     checks.push(servers(&seen.servers));
     checks.extend(together(&seen.present));
+    checks.extend(seen.cost.iter().cloned());
     Checks { api_version: crate::VERSION.to_owned(), checks }
 }
 

@@ -37,6 +37,7 @@ fn say(path: &str, operation: &mut Operation, writes: bool) {
         _ if !writes => "Needs the role viewer.",
         "/v1/config/reload" | "/v1/config/rollouts" | "/v1/joins" => "Needs the role admin.",
         "/v1/drains" | "/v1/restores" => "Needs the role operator; with `dry_run`, viewer.",
+        "/v1/notices" => "Needs the role operator, or machine with the endpoint as its subject.",
         _ => "Needs the role operator.",
     };
     operation.description = Some(match &operation.description {
@@ -64,8 +65,8 @@ fn refusals(path: &str, operation: &Operation, writes: bool) -> BTreeSet<u16> {
     }
     // Something is named that may not be there.
     if path.contains('{')
-        || path == "/v1/plan"
-        || (writes && matches!(path, "/v1/drains" | "/v1/restores" | "/v1/joins"))
+        || matches!(path, "/v1/plan" | "/v1/cost/report")
+        || (writes && matches!(path, "/v1/drains" | "/v1/restores" | "/v1/joins" | "/v1/notices"))
     {
         all.insert(404);
     }

@@ -4,6 +4,7 @@
 //! `api_version`; a field may be added within a version, none renamed or removed.
 
 pub mod checks;
+pub mod cost;
 pub mod databases;
 pub mod document;
 pub mod error;
@@ -14,6 +15,7 @@ pub mod tokens;
 pub mod words;
 pub mod write;
 
+pub use cost::*;
 pub use databases::*;
 pub use error::{ApiError, Code};
 pub use read::*;

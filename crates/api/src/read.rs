@@ -56,6 +56,9 @@ pub struct Status {
     pub store: String,
     /// Age of the last cycle in milliseconds.
     pub last_cycle_age_ms: u64,
+    /// Feeds, prices, budgets and notices in a line; absent where there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cost: Option<String>,
 }
 
 /// A class and a share.
@@ -353,7 +356,7 @@ pub struct RegionShare {
     pub share_bps: u16,
 }
 
-/// `GET /v1/plan?lose=PLACE,PLACE`: what would follow at once if these were lost together.
+/// `GET /v1/plan?lose=PLACE,PLACE&price=PLACE=3x`: what would follow if these were lost together, at these prices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WhatIf {
     /// `tidegate/v1`.
@@ -369,6 +372,9 @@ pub struct WhatIf {
     /// What would happen to each database that is no gap, in sentences.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub databases: Vec<String>,
+    /// What money would do afterwards; absent where nothing is weighed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cost: Option<crate::CostOutlook>,
 }
 
 /// `GET /v1/explain/service/{name}`, `/v1/explain/provider/{name}`, `/v1/explain/region/{provider}/{region}`,

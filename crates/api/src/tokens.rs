@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use tidegate_domain::Wall;
 
-/// What a token lets its holder do; each includes those before it.
+/// What a token lets its holder do; from the viewer on, each includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
+    /// Gives notice of the eviction of the endpoint or host that is its subject, and reads nothing.
+    Machine,
     /// Reads.
     Viewer,
     /// Drains, restores, pauses, resumes.
@@ -21,12 +23,13 @@ pub enum Role {
 
 impl Role {
     /// All of them, as they are written.
-    pub const WORDS: [&str; 3] = ["viewer", "operator", "admin"];
+    pub const WORDS: [&str; 4] = ["machine", "viewer", "operator", "admin"];
 
     /// `viewer`.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
+            Self::Machine => "machine",
             Self::Viewer => "viewer",
             Self::Operator => "operator",
             Self::Admin => "admin",
@@ -37,8 +40,8 @@ impl Role {
 impl FromStr for Role {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = [Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|r| r.word() == text);
-        known.ok_or_else(|| format!("`{text}` is no role; write viewer, operator or admin"))
+        let known = [Self::Machine, Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|r| r.word() == text);
+        known.ok_or_else(|| format!("`{text}` is no role; write machine, viewer, operator or admin"))
     }
 }
 

@@ -269,6 +269,7 @@ pub fn what_if(
         after,
         gaps,
         databases: Vec::new(),
+        cost: None,
     }
 }
 

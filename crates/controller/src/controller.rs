@@ -138,6 +138,7 @@ impl Controller {
             Input::Joined { vantage } => {
                 self.note(now, vantage.as_str(), "", EventKind::ProberJoined { vantage: vantage.clone() });
             }
+            Input::Noticed { by, reason, endpoint, lasting } => self.noticed(&by, &reason, &endpoint, lasting, now),
             Input::Found { about, finding, evidence } => {
                 self.note(now, "server", "", EventKind::FindingChanged { about, finding, stands: true, evidence });
             }

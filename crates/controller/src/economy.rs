@@ -13,7 +13,7 @@ use tidegate_domain::{
     Arrived, Books, ClassIx, EndpointIx, Fact, Fleet, GroupIx, MilliRps, Millis, Mono, Quote, Unbelieved, Wall, Weighed,
 };
 use tidegate_kernel::weigh::{self, Problem, Proposal, Scene};
-use tidegate_record::KeptBooks;
+use tidegate_record::{EventKind, KeptBooks};
 
 /// No notice keeps an endpoint out for longer: by then its machine is gone, and the probes know.
 const NOTICE_MAX: Millis = Millis::HOUR;
@@ -135,6 +135,12 @@ impl Controller {
         if economy.weighed.evicted.len() != before {
             self.mark();
         }
+    }
+
+    pub(crate) fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
+        let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
+        let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
+        self.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
     }
 
     /// Books of before a restart count where they are longer than those that were begun since.

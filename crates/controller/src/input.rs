@@ -424,6 +424,17 @@ pub enum Input {
         /// Why it was refused.
         why: String,
     },
+    /// A notice of eviction was given or withdrawn, for the journal. The notice itself is a reading.
+    Noticed {
+        /// Who said so.
+        by: String,
+        /// Why.
+        reason: String,
+        /// An endpoint, or a host.
+        endpoint: String,
+        /// For how long; zero: it is withdrawn.
+        lasting: Millis,
+    },
     /// Something was found beside this loop, for the journal: that a database fails over.
     Found {
         /// `database payroll`.

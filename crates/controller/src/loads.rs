@@ -425,7 +425,7 @@ pub(crate) fn progress(model: &Model, drain: &Drain, connected: &Connected, now:
     let emptied = model.loads.emptied(drain.id).filter(|_| left.is_empty());
     let seen = model.loads.seen(&connected.edges, emptied, now, &drained(fleet, drain));
     let (phase, open, waits) = match (left.is_empty(), emptied) {
-        (false, _) => (DrainPhase::Stepping, seen.open, model.waits()),
+        (false, _) => (DrainPhase::Stepping, seen.open, model.waits_but_for_money()),
         (true, None) => (DrainPhase::Acking, seen.open, Vec::new()),
         (true, Some(since)) => {
             let of = emptying(&seen, &connected.unheard, (since, now), drain.grace, longest(fleet, drain));

@@ -167,9 +167,20 @@ impl Model {
     }
 
     /// What splits wait for, in sentences, each once. A split that is refused at its group by law (no place is permitted,
-    /// or the group's own country is not) waits for nothing: nothing will ever change that.
+    /// or the group's own country is not) waits for nothing: nothing will ever change that. Moves that money
+    /// refuses come last: a large fleet always has some.
     #[must_use]
     pub fn waits(&self) -> Vec<String> {
+        let mut all = self.waits_but_for_money();
+        all.extend(self.waits_for(|reason| matches!(reason, Reason::Weighed(_))));
+        all
+    }
+
+    pub(crate) fn waits_but_for_money(&self) -> Vec<String> {
+        self.waits_for(|reason| !matches!(reason, Reason::Weighed(_)))
+    }
+
+    fn waits_for(&self, such: impl Fn(&Reason) -> bool) -> Vec<String> {
         let fleet = &self.fleet;
         let mut all: Vec<String> = Vec::new();
         let law = |r: &Reason| matches!(r, Reason::NotPermitted { .. });
@@ -179,10 +190,11 @@ impl Model {
             serving == Some(Serving::WrongJurisdiction) || (!s.regions.is_empty() && places)
         };
         for split in self.report.splits.iter().filter(|s| !forbidden(s)) {
-            for reason in &split.waits {
+            let first = all.len();
+            for reason in split.waits.iter().filter(|reason| such(reason)) {
                 let (class, group) = (fleet.class_name(split.class), &fleet.groups[split.group.at()].name);
                 let text = format!("{class} at {group}: {}", tidegate_kernel::why::sentence(reason, fleet));
-                if !all.contains(&text) {
+                if !all[first..].contains(&text) {
                     all.push(text);
                 }
             }

@@ -14,6 +14,7 @@ mod names;
 mod namesake;
 mod news;
 mod others;
+mod refusal;
 mod share;
 mod shell;
 #[cfg(test)]
@@ -25,4 +26,5 @@ pub use events::{Events, decision_head, event_line};
 pub use follow::{Followed, Home, behind, lead, resign, tell_journal, watch};
 pub use greetings::Greetings;
 pub use names::Names;
+pub use refusal::refusal;
 pub use shell::{Me, Peers};

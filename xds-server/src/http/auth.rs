@@ -14,7 +14,7 @@ use tidegate_identity::{Part, Peer, expect};
 #[derive(Debug, Clone)]
 pub(super) struct Caller {
     pub(super) subject: String,
-    role: Role,
+    pub(super) role: Role,
 }
 
 impl FromRequestParts<Arc<App>> for Caller {
@@ -32,7 +32,9 @@ impl FromRequestParts<Arc<App>> for Caller {
             let lift = "name a token file with --token-file or TIDEGATE_TOKEN_FILE; `xds-server token` makes tokens";
             ApiError::new(Code::Unauthenticated, why, lift)
         })?;
-        Ok(Self { subject: holder.subject.clone(), role: holder.role })
+        let (caller, path) = (Self { subject: holder.subject.clone(), role: holder.role }, parts.uri.path());
+        caller.needs(if path == "/v1/notices" { Role::Machine } else { Role::Viewer }, path)?;
+        Ok(caller)
     }
 }
 

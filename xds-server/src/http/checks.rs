@@ -27,6 +27,7 @@ pub(super) async fn checks(_: Caller, State(app): State<Arc<App>>) -> Answered<a
         present: app.peers.present(),
         certificate_days: app.identity.as_ref().and_then(|identity| identity.days_left()),
         pagers: app.paging.pagers(),
+        cost: app.market.checks(&model),
     };
     Ok(Json(api::checks::checks(&status, &seen)))
 }

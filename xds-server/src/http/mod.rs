@@ -3,6 +3,7 @@
 mod auth;
 mod backup;
 mod checks;
+mod cost;
 mod extract;
 mod front;
 mod history;
@@ -75,6 +76,11 @@ pub(crate) type Answered<T> = Result<Json<T>, Refused>;
         reads::explain_provider,
         reads::explain_region,
         reads::explain_endpoint,
+        cost::explain,
+        cost::report,
+        cost::feeds,
+        cost::export,
+        cost::notice,
         history::events,
         history::audit,
         history::decisions,
@@ -122,6 +128,11 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/explain/provider/{name}", get(reads::explain_provider))
         .route("/v1/explain/region/{provider}/{region}", get(reads::explain_region))
         .route("/v1/explain/endpoint/{name}", get(reads::explain_endpoint))
+        .route("/v1/cost/explain/{service}", get(cost::explain))
+        .route("/v1/cost/report", get(cost::report))
+        .route("/v1/cost/feeds", get(cost::feeds))
+        .route("/v1/cost/export/{what}", get(cost::export))
+        .route("/v1/notices", post(cost::notice))
         .route("/v1/events", get(history::events))
         .route("/v1/audit", get(history::audit))
         .route("/v1/decisions", get(history::decisions))
@@ -171,7 +182,7 @@ async fn metrics(State(app): State<Arc<App>>) -> Result<String, Refused> {
     let certificates = app.identity.as_ref().map_or_else(String::new, |identity| identity.page());
     app.metrics
         .page(&Scene { model, engine, store: &store, unresolved, gossip, servers, present })
-        .map(|page| page + &certificates + &app.paging.page() + &app.databases.page())
+        .map(|page| page + &certificates + &app.paging.page() + &app.databases.page() + &app.market.page(model))
         .map_err(|e| Refused::from(ApiError::new(Code::Internal, e.to_string(), "report it")))
 }
 

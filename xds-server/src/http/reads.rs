@@ -2,7 +2,7 @@
 
 use super::auth::Caller;
 use super::extract::{Asked, Named};
-use super::{Answered, Refused, broken, render};
+use super::{Answered, broken, render};
 use crate::app::App;
 use crate::clock;
 use axum::Json;
@@ -13,6 +13,7 @@ use tidegate_api::words;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::Model;
 use tidegate_domain::{Accused, Endpoint, Verdict};
+use tidegate_market::Suppose;
 
 #[utoipa::path(get, path = "/v1/status", responses((status = 200, body = api::Status)))]
 pub(super) async fn status(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Status> {
@@ -55,25 +56,13 @@ pub(super) async fn splits(_: Caller, State(app): State<Arc<App>>) -> Answered<a
     Ok(Json(api::Splits { api_version: api::VERSION.to_owned(), generation: model.generation, splits }))
 }
 
-/// The query of `what_if`.
-#[derive(serde::Deserialize)]
-pub(super) struct Lose {
-    lose: String,
-}
-
-#[utoipa::path(get, path = "/v1/plan", params(("lose" = String, Query)), responses((status = 200, body = api::WhatIf)))]
-pub(super) async fn what_if(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    Asked(Lose { lose }): Asked<Lose>,
-) -> Answered<api::WhatIf> {
+#[utoipa::path(get, path = "/v1/plan", params(("lose" = Option<String>, Query), ("price" = Option<String>, Query)), responses((status = 200, body = api::WhatIf)))]
+pub(super) async fn what_if(_: Caller, State(app): State<Arc<App>>, asked: Asked<Suppose>) -> Answered<api::WhatIf> {
     let model = app.model()?;
-    let lost: Vec<String> = lose.split(',').filter(|l| !l.is_empty()).map(str::to_owned).collect();
     // A whole plan: too long for a thread that serves sockets.
-    let planned = move || (model.what_if(&lost, clock::now()), model, lost);
-    let (found, model, lost) = tokio::task::spawn_blocking(planned).await.map_err(|e| broken(&e))?;
-    let found = found.map_err(|denial| Refused::from(crate::app::refusal(denial)))?;
-    let traffic = words::what_if(&model.fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps);
+    let planned = move || (asked.0.answer(&model, clock::now()), model);
+    let (traffic, model) = tokio::task::spawn_blocking(planned).await.map_err(|e| broken(&e))?;
+    let traffic = traffic.map_err(tidegate_peers::refusal)?;
     Ok(Json(app.databases.what_if(&model, traffic)?))
 }
 

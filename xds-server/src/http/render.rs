@@ -63,6 +63,7 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
         insecure_plaintext: !app.flags.exposed().is_empty(),
         store: store(&model.store),
         last_cycle_age_ms: now.since(model.cycled).0,
+        cost: app.market.status(model),
     }
 }
 

@@ -1,0 +1,41 @@
+//! What a reader is told when the loop denies something: its code, whether to try again, and which server to ask instead.
+
+use tidegate_api::{ApiError, Code};
+use tidegate_controller::Denial;
+
+/// A denial as the API says it.
+#[must_use]
+pub fn refusal(denial: Denial) -> ApiError {
+    use tidegate_controller::DenialKind as K;
+    let Denial { kind, why, lift, details, elsewhere } = denial;
+    let code = match kind {
+        K::NotFound => Code::NotFound,
+        K::BadRequest => Code::BadRequest,
+        K::Unsafe => Code::DrainRefused,
+        K::Covered => Code::RestoreRefused,
+        K::TooMany => Code::TooManyDrains,
+        K::Checker => Code::PlanRefused,
+        K::Removes => Code::ReloadRefused,
+        K::Raced => Code::ReloadRaced,
+        K::Gap => Code::GapRefused,
+        K::OnTrial => Code::OnTrial,
+        K::NobodyTries => Code::NobodyTries,
+        K::Full => Code::StoreFull,
+        K::Unavailable => Code::StoreUnavailable,
+        K::NotReady => Code::NotReady,
+        K::Follows => Code::Follows,
+    };
+    let error = ApiError::new(code, why, lift).with_details(details).with_elsewhere(elsewhere);
+    match kind {
+        K::Full | K::Unavailable | K::NotReady | K::Raced | K::Follows | K::OnTrial => error.retryable(),
+        K::NotFound
+        | K::BadRequest
+        | K::Unsafe
+        | K::Covered
+        | K::TooMany
+        | K::Checker
+        | K::Removes
+        | K::Gap
+        | K::NobodyTries => error,
+    }
+}

@@ -1,0 +1,44 @@
+//! Money, carbon and notices of eviction. Every server answers for itself, whether it drives or not.
+
+use super::extract::{Asked, Named, Wish};
+use super::{Answered, Refused, auth::Caller, broken, writes::Act};
+use crate::{app::App, clock};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, extract::State};
+use tidegate_api as api;
+use tidegate_market::{self as market, Span};
+
+type Shared = State<std::sync::Arc<App>>;
+
+#[utoipa::path(get, path = "/v1/cost/explain/{service}", params(("service" = String, Path)), responses((status = 200, body = api::CostExplanation)))]
+pub(super) async fn explain(_: Caller, app: Shared, Named(service): Named<String>) -> Answered<api::CostExplanation> {
+    let model = app.model()?;
+    let sheets = tokio::task::spawn_blocking(move || market::explain(&model, &service, clock::now()));
+    Ok(Json(sheets.await.map_err(|e| broken(&e))??))
+}
+
+#[utoipa::path(get, path = "/v1/cost/report", responses((status = 200, body = api::CostReport)))]
+pub(super) async fn report(_: Caller, app: Shared) -> Answered<api::CostReport> {
+    Ok(Json(market::report(&*app.model()?)?))
+}
+
+#[utoipa::path(get, path = "/v1/cost/feeds", responses((status = 200, body = api::CostFeeds)))]
+pub(super) async fn feeds(_: Caller, app: Shared) -> Answered<api::CostFeeds> {
+    Ok(Json(app.market.feeds(&*app.model()?)))
+}
+
+/// `costs` or `readings` of a day at most, in milliseconds since 1970. Without `to`: until now, with the hour that is begun.
+#[utoipa::path(get, path = "/v1/cost/export/{what}", params(("what" = String, Path), ("from" = i64, Query), ("to" = Option<i64>, Query)), responses((status = 200, body = String, content_type = "text/csv")))]
+pub(super) async fn export(_: Caller, app: Shared, of: Named<String>, span: Asked<Span>) -> Result<Response, Refused> {
+    Ok(([("content-type", "text/csv")], app.market.export(&of.0, span.0).await?).into_response())
+}
+
+#[utoipa::path(post, path = "/v1/notices", request_body = api::NoticeRequest, responses((status = 200, body = api::Done)))]
+pub(super) async fn notice(caller: Caller, app: Shared, Wish(wish): Wish<api::NoticeRequest>) -> Answered<api::Done> {
+    let role = market::role_for(&wish, &caller.subject, caller.role);
+    let act = Act::new(&app, &caller, role, format!("a notice for {}", wish.endpoint), &wish.reason).await?;
+    match app.market.notice(&*app.model()?, &caller.subject, &wish).await {
+        Ok(done) => Ok(Json(done)),
+        Err(error) => Err(act.refused(*error).await),
+    }
+}
