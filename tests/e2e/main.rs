@@ -2,6 +2,7 @@
 
 mod backup;
 mod clocks;
+mod cost;
 mod demo;
 mod disk;
 mod edge;

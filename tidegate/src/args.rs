@@ -100,15 +100,24 @@ pub(crate) enum Verb {
         /// Its name or id.
         name: Option<String>,
     },
-    /// What if a place is lost? Of what runs now, or of configuration files: what would follow at once.
+    /// What if a place is lost, or dearer? Of what runs now, or of configuration files: what would follow.
     Plan {
         /// A configuration directory instead of a server: offline, from the layout that stands when all is well.
         #[arg(long, value_name = "DIR")]
         config: Option<PathBuf>,
         /// `aws` or `gcp/europe-west4`; may be repeated: lost together.
-        #[arg(long, value_name = "PLACE", required_unless_present = "config")]
+        #[arg(long, value_name = "PLACE", required_unless_present_any = ["config", "price"])]
         lose: Vec<String>,
+        /// `azure/westeurope=3x` or `aws=0.5x`: its machines, spot and on demand; may be repeated. Needs a server's prices and books.
+        #[arg(long, value_name = "PLACE=FACTOR", conflicts_with = "config", value_parser = crate::plan::price)]
+        price: Vec<String>,
     },
+    /// Money and carbon: what each place would cost, what was paid, where the figures come from.
+    #[command(subcommand)]
+    Cost(crate::cost::CostVerb),
+    /// Notices of eviction: a machine is emptied before its provider takes it away.
+    #[command(subcommand)]
+    Notice(crate::notice::NoticeVerb),
     /// Take traffic off a place, in steps under the share cap.
     Drain(Drain),
     /// Let a place fill again, by the slow ramp.

@@ -7,10 +7,12 @@ mod args;
 mod bootstrap;
 mod client;
 mod config;
+mod cost;
 mod diff;
 mod explain;
 mod failure;
 mod history;
+mod notice;
 mod patroni;
 mod pki;
 mod plan;
@@ -99,6 +101,9 @@ fn not_watched(verb: &Verb) -> Option<&'static str> {
         | Verb::Policy(_)
         | Verb::Check { .. }
         | Verb::Version => None,
+        Verb::Cost(cost::CostVerb::Export { .. }) => Some("leave -w out; `tidegate cost report -w` shows the sums"),
+        Verb::Cost(_) => None,
+        Verb::Notice(_) => Some("leave -w out; `tidegate cost feeds -w` shows the notices that stand"),
         Verb::Drain(_) => Some("say --wait to see a drain through, or watch it with `tidegate drains -w`"),
         Verb::Restore { .. } | Verb::Ramp { .. } => Some("leave -w out; `tidegate splits -w` shows what follows"),
         Verb::Switchover { .. } | Verb::Promote(_) => Some("leave -w out: it waits for the new primary by itself"),
@@ -133,8 +138,10 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Promote(wish) => promote::promote(&client()?, out, wish).await,
         Verb::Splits => reads::splits(&client()?, out).await,
         Verb::Explain { about, name } => explain::explain(client, out, about, name.as_deref()).await,
-        Verb::Plan { config: Some(dir), lose } => plan::offline(dir, lose, out),
-        Verb::Plan { config: None, lose } => plan::live(&client()?, lose, out).await,
+        Verb::Plan { config: Some(dir), lose, .. } => plan::offline(dir, lose, out),
+        Verb::Plan { config: None, lose, price } => plan::live(&client()?, lose, price, out).await,
+        Verb::Cost(verb) => cost::cost(client, out, verb).await,
+        Verb::Notice(verb) => notice::notice(&cli.global, verb).await,
         Verb::Drain(drain) => acts::drain(&client()?, out, drain).await,
         Verb::Restore { place, service, reason, dry_run } => {
             acts::restore(&client()?, out, place, service.as_deref(), reason, *dry_run).await

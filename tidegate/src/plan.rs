@@ -1,26 +1,36 @@
-//! `plan --lose`: what if? Of what a server serves now, or of configuration files alone; by the same kernel.
+//! `plan --lose`, `plan --price`: what if? Of what a server serves now, or of configuration files alone; by the same kernel.
 
 use crate::args::Output;
 use crate::client::Client;
 use crate::config::{bundle, load};
+use crate::cost::dollars;
 use crate::failure::Failure;
 use crate::show;
 use crate::ui::out;
 use crate::ui::{percent, state, table};
 use std::path::Path;
-use tidegate_api::{SplitLine, WhatIf, words};
+use tidegate_api::{CostOutlook, SplitLine, WhatIf, words};
 use tidegate_domain::{Accused, Fleet, Name, RegionName};
 use tidegate_kernel::contingencies;
 
+/// Checked here, and read by the server.
+pub(crate) fn price(text: &str) -> Result<String, String> {
+    tidegate_api::repriced(text).map(|_| text.to_owned())
+}
+
 /// Of what runs: drains, verdicts and measured demand as they stand.
-pub(crate) async fn live(client: &Client, lose: &[String], out: Output) -> Result<u8, Failure> {
+pub(crate) async fn live(client: &Client, lose: &[String], price: &[String], out: Output) -> Result<u8, Failure> {
     if let Some(bad) = lose.iter().find(|l| !names_a_place(l)) {
         return Err(Failure::usage(
             format!("`{bad}` is no place: a place is PROVIDER or PROVIDER/REGION"),
             "write it as in `tidegate plan --lose aws --lose gcp/europe-west4`",
         ));
     }
-    let found: WhatIf = client.get(&format!("/v1/plan?lose={}", lose.join(","))).await?;
+    let prices = if price.is_empty() { String::new() } else { format!("&price={}", price.join(",")) };
+    let found: WhatIf = client.get(&format!("/v1/plan?lose={}{prices}", lose.join(","))).await?;
+    if found.cost.is_none() && !price.is_empty() {
+        return Err(Failure::new("the server has ignored --price", "it is older than this command: upgrade it"));
+    }
     answer(out, &found, "NOW")
 }
 
@@ -97,4 +107,32 @@ fn print(planned: &WhatIf, steady: &str) {
     if planned.gaps.is_empty() {
         out!("{} everything is served within every limit", state("ok"));
     }
+    if let Some(outlook) = &planned.cost {
+        print_outlook(outlook);
+    }
+}
+
+fn print_outlook(outlook: &CostOutlook) {
+    let prices = if outlook.prices.is_empty() { "the prices of now".to_owned() } else { outlook.prices.join(", ") };
+    out!("\nthe day after, at {prices}, if nothing else changed:");
+    for later in &outlook.moves {
+        let minutes = later.after_ms / 60_000;
+        out!(
+            "  after {}:{:02} h  {} at {}: {}",
+            minutes / 60,
+            minutes % 60,
+            later.class,
+            later.group,
+            later.ruling.sentence
+        );
+    }
+    if outlook.moves.is_empty() {
+        out!("  money moves nothing");
+    }
+    for refused in &outlook.refused {
+        out!("  still refused  {refused}");
+    }
+    let [now, then, end] =
+        [outlook.hourly_now_micros, outlook.hourly_at_once_micros, outlook.hourly_end_micros].map(dollars);
+    out!("an hour costs {now} now, {then} at once, and {end} after that day");
 }

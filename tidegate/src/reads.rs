@@ -58,6 +58,9 @@ fn print_status(s: &Status) {
         s.drains.iter().map(|d| format!("#{} {} by {} ({}), {}", d.id, d.place, d.by, d.reason, d.phase)).collect();
     let plain = if s.insecure_plaintext { " · INSECURE: plain text beyond loopback" } else { "" };
     out!("drains       {} · store {}{plain}", listed(&drains, "none"), s.store);
+    if let Some(cost) = &s.cost {
+        out!("cost         {cost}");
+    }
 }
 
 fn listed(items: &[String], none: &str) -> String {

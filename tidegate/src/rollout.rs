@@ -31,7 +31,7 @@ fn read(of: &Configuration) -> Result<Loaded, Failure> {
 }
 
 /// What runs.
-async fn live(client: &Client) -> Result<(String, Loaded), Failure> {
+pub(crate) async fn live(client: &Client) -> Result<(String, Loaded), Failure> {
     let found: Configuration = client.get("/v1/config").await?;
     Ok((found.revision.clone(), read(&found)?))
 }

@@ -30,6 +30,8 @@ pages!(
     "blocked-uncounted",
     "blocked-uncut",
     "blocked-unwell",
+    "books",
+    "budget",
     "certificates",
     "clock-skew",
     "control-plane-dead",
@@ -37,6 +39,8 @@ pages!(
     "database-down",
     "doubt",
     "endpoint-down",
+    "eviction",
+    "feeds",
     "gossip-cut",
     "gray",
     "keyring",
@@ -61,6 +65,7 @@ pages!(
     "slow-detection",
     "store-away",
     "store-full",
+    "unbelieved",
 );
 
 /// `explain runbook NAME`, for programs.

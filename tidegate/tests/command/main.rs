@@ -98,6 +98,8 @@ fn a_write_is_never_watched() {
         &["config", "apply", ".", "--reason", "x"],
         &["config", "rollback", "--reason", "x"],
         &["config", "schema"],
+        &["cost", "export", "/nowhere/at/all"],
+        &["notice", "give", "web-1", "--reason", "x"],
         &["replay", "all"],
         &["events", "--follow"],
         &["bootstrap", "envoy", "--node", "n", "--group", "g", "--xds", "127.0.0.1:1"],
@@ -237,6 +239,7 @@ fn json_of_the_verbs_that_need_no_server() {
         ("config-diff-same.json", 0, &["config", "diff", shown(&good), shown(&good)]),
         ("policy-check.json", 0, &["policy", "check", shown(&good)]),
         ("plan.json", 0, &["plan", "--config", shown(&good), "--lose", "aws"]),
+        ("cost-tariffs.json", 0, &["cost", "tariffs", "--shipped"]),
         ("explain-code.json", 0, &["explain", "TG-2001"]),
     ];
     for (name, exit, verb) in cases {

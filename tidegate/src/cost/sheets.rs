@@ -1,0 +1,78 @@
+//! `cost explain`: for each class and its clients an hour in every region, the way there, and the ruling.
+
+use super::{dollars, footnote, mass, or_dash};
+use crate::args::Output;
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::show;
+use crate::ui::{age, out, percent, table};
+use tidegate_api::{Cost, CostExplanation, CostSheet, RegionCost};
+use tidegate_domain::{MilliRps, Name};
+
+pub(super) async fn explain(client: &Client, out: Output, name: &str) -> Result<(), Failure> {
+    let service = name.split('/').next().unwrap_or(name);
+    let unknown =
+        |what| Failure::usage(format!("`{name}` is no {what}"), "`tidegate cost report` lists what is weighed");
+    Name::new(service).map_err(|_| unknown("service"))?;
+    let mut all: CostExplanation = client.get(&format!("/v1/cost/explain/{service}")).await?;
+    if name != service {
+        all.sheets.retain(|sheet| sheet.class == name);
+        all.unweighed.retain(|class| class == name);
+        if all.sheets.is_empty() && all.unweighed.is_empty() {
+            return Err(unknown("class that is served"));
+        }
+    }
+    show(out, &all, |all| {
+        all.sheets.iter().for_each(print);
+        if !all.unweighed.is_empty() {
+            out!("without a workload, and placed by `costPerMillion`: {}", all.unweighed.join(", "));
+        }
+        footnote(&all.accounting);
+    })
+}
+
+fn print(sheet: &CostSheet) {
+    let clients = sheet.group.as_ref().map_or_else(|| "as one site".to_owned(), |group| format!("at {group}"));
+    out!("{} {clients}: {}, {} an hour", sheet.class, MilliRps(sheet.demand_milli_rps), dollars(sheet.hourly_micros));
+    let mut regions: Vec<&RegionCost> = sheet.regions.iter().collect();
+    regions.sort_by_key(|r| (r.barred.is_some(), r.hourly.total_micros));
+    terms(
+        "AN HOUR, ALL OF IT IN",
+        &regions,
+        |r| &r.hourly,
+        &["CO2e", "DECIDES"],
+        |r| vec![mass(r.carbon_mg), or_dash(r.decides.as_ref(), String::clone)],
+    );
+    terms(
+        "MOVING ALL OF IT TO",
+        &regions,
+        |r| &r.moving,
+        &["RTT", "HAS", "MAY HAVE"],
+        |r| vec![or_dash(r.rtt_ms, age), percent(r.share_bps), percent(r.room_bps)],
+    );
+    for (region, why) in regions.iter().filter_map(|r| Some((&r.region, r.barred.as_ref()?))) {
+        out!(" x {region}: {why}");
+    }
+    match &sheet.ruling {
+        Some(ruling) if ruling.outcome == "moves" => out!("it moves: {}\n", ruling.sentence),
+        Some(ruling) => out!("it stays: {}\n", ruling.sentence),
+        None => out!("it is weighed at the next tick\n"),
+    }
+}
+
+fn terms(
+    title: &str,
+    regions: &[&RegionCost],
+    of: fn(&RegionCost) -> &Cost,
+    more: &[&str],
+    cells: fn(&RegionCost) -> Vec<String>,
+) {
+    let names: Vec<String> = regions.iter().take(1).flat_map(|r| &of(r).terms).map(|t| t.term.to_uppercase()).collect();
+    let header = [&[title, "TOTAL"], &names.iter().map(String::as_str).collect::<Vec<_>>()[..], more].concat();
+    let rows = regions.iter().map(|r| {
+        let name = format!("{} {}", if r.barred.is_some() { 'x' } else { '+' }, r.region);
+        let parts = of(r).terms.iter().map(|t| or_dash(Some(t.micros).filter(|m| *m != 0), dollars));
+        [name, dollars(of(r).total_micros)].into_iter().chain(parts).chain(cells(r)).collect()
+    });
+    out!("{}", table(&header, rows.collect()));
+}

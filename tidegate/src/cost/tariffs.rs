@@ -1,0 +1,46 @@
+//! `cost tariffs`: each price with its source and its age.
+
+use crate::args::Output;
+use crate::failure::Failure;
+use crate::show;
+use crate::ui::{out, state, table, when};
+use serde_json::json;
+use tidegate_config::{TariffRow, exact_dollars};
+use tidegate_domain::Tier;
+
+/// Days after which a price wants a look.
+const OLD: i64 = 365;
+
+pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<(), Failure> {
+    let day = |row: &TariffRow| when(row.date.0)[..10].to_owned();
+    let days = |row: &TariffRow| (super::now_ms() - row.date.0).max(0) / 86_400_000;
+    let lines = rows.iter().map(|row| {
+        let tiers: Vec<_> =
+            row.tiers.iter().map(|t| json!({"from_gb": t.from_gb, "price": exact_dollars(t.per_gb)})).collect();
+        json!({"provider": row.provider, "item": row.item, "unit": row.unit, "tiers": tiers, "source": row.source,
+            "date": day(row), "unverified": row.unverified})
+    });
+    show(out, &json!({"api_version": tidegate_api::VERSION, "tariffs": lines.collect::<Vec<_>>()}), |_| {
+        if rows.is_empty() {
+            return out!("this fleet has no tariffs; `tidegate cost tariffs --shipped` shows those that it could take");
+        }
+        let tier = |tier: &Tier| match tier.from_gb {
+            0 => exact_dollars(tier.per_gb),
+            from => format!("{} from {from} GB", exact_dollars(tier.per_gb)),
+        };
+        let cells = rows.iter().map(|row| {
+            let prices = row.tiers.iter().map(tier).collect::<Vec<_>>().join("\n");
+            let dated = format!("{}, {} d ago", day(row), days(row));
+            let source = format!("{}{}", if row.unverified { "UNVERIFIED " } else { "" }, row.source);
+            vec![row.provider.clone(), row.item.to_owned(), prices, row.unit.to_owned(), dated, source]
+        });
+        out!("{}", table(&["PROVIDER", "ITEM", "PRICE", "PER", "DATED", "SOURCE"], cells.collect()));
+        let (weak, all) = (rows.iter().filter(|row| row.unverified || days(row) > OLD).count(), rows.len());
+        if weak > 0 {
+            out!(
+                "{} {weak} of {all} are unverified or older than a year: state yours in documents of kind Tariff",
+                state("warning")
+            );
+        }
+    })
+}

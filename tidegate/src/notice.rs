@@ -1,0 +1,174 @@
+//! `notice`: tells every server that a machine is being taken away. Servers do not tell each other, and any may drive next.
+
+use crate::args::{Global, duration_ms};
+use crate::client::Client;
+use crate::failure::{After, Failure};
+use crate::show;
+use crate::ui::out;
+use clap::{Subcommand, ValueEnum};
+use futures::future::{join_all, try_join_all};
+use std::time::Duration;
+use tidegate_api::{Done, NoticeRequest, VERSION};
+use tidegate_signals::{Feed, Feeds, Kind};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+/// A notice that stands is told so often: a server that has restarted has forgotten it.
+const AGAIN: Duration = Duration::from_secs(1);
+/// With one server; a machine may have 30 s left.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum NoticeVerb {
+    /// On a spot machine: asks its metadata service every second, and hands a notice on to every server. Runs until it is ended.
+    Watch {
+        /// This machine's endpoint, or its host as the configuration has it. A token of role machine has it as its subject.
+        endpoint: String,
+        /// Whose machine this is.
+        #[arg(long, value_enum)]
+        cloud: Cloud,
+        /// The metadata service, if it is not at its link-local address.
+        #[arg(long, value_name = "URL")]
+        metadata: Option<String>,
+    },
+    /// Takes an endpoint, or every endpoint of a host, out at once.
+    Give {
+        /// An endpoint or a host.
+        endpoint: String,
+        /// For so long: `10m`; an hour at most.
+        #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms, default_value = "10m")]
+        lasting_ms: u64,
+        /// Why; stands in the audit.
+        #[arg(long)]
+        reason: String,
+    },
+    /// Ends a notice before its time.
+    Withdraw {
+        /// As the notice names it.
+        endpoint: String,
+        /// Why; stands in the audit.
+        #[arg(long)]
+        reason: String,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Cloud {
+    Aws,
+    Azure,
+    Gcp,
+}
+
+/// One server, and no other in its place.
+struct Server<'a>(&'a str, Client);
+
+pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Failure> {
+    let one = |url: &String| Client::new(&Global { server: vec![url.clone()], ..global.clone() });
+    let servers = global.server.iter().map(|url| Ok(Server(url, one(url)?))).collect::<Result<Vec<_>, Failure>>()?;
+    let (endpoint, for_ms, reason) = match verb {
+        NoticeVerb::Watch { endpoint, cloud, metadata } => {
+            return keep_watch(&servers, endpoint, *cloud, metadata.as_deref()).await;
+        }
+        NoticeVerb::Give { endpoint, lasting_ms, reason } => (endpoint.clone(), *lasting_ms, reason.clone()),
+        NoticeVerb::Withdraw { endpoint, reason } => (endpoint.clone(), 0, reason.clone()),
+    };
+    let wish = NoticeRequest { endpoint, for_ms, reason, dry_run: false };
+    let answers = join_all(servers.iter().map(|server| server.tell(&wish))).await;
+    let (mut all, mut code) = (Done { api_version: VERSION.to_owned(), changed: false, sentences: Vec::new() }, 0);
+    for (Server(url, _), answer) in servers.iter().zip(answers) {
+        match answer {
+            Ok(done) => {
+                all.changed |= done.changed;
+                all.sentences.extend(done.sentences.iter().map(|said| format!("{url}: {said}")));
+            }
+            Err(failure) => {
+                eprintln!("{url} has not taken it: {failure}");
+                code = failure.code;
+            }
+        }
+    }
+    show(global.output, &all, |all| all.sentences.iter().for_each(|said| out!("{said}")))?;
+    Ok(code)
+}
+
+async fn keep_watch(
+    servers: &[Server<'_>],
+    endpoint: &str,
+    cloud: Cloud,
+    metadata: Option<&str>,
+) -> Result<u8, Failure> {
+    let kind = match cloud {
+        Cloud::Aws => Kind::AwsNotices,
+        Cloud::Azure => Kind::AzureNotices,
+        Cloud::Gcp => Kind::GcpNotices,
+    };
+    let feed = Feed::notices(kind, endpoint, metadata).map_err(|why| Failure::usage(why.to_string(), ""))?;
+    let (feeds, mut batches) = Feeds::start(&[feed]).map_err(|why| Failure::new(why.what, why.fix))?;
+    let reason = "its metadata service says so".to_owned();
+    let wish = NoticeRequest { endpoint: endpoint.to_owned(), for_ms: 1, reason, dry_run: true };
+    // A wrong token or name shows now, and not in the machine's last seconds.
+    let checked = join_all(servers.iter().map(|server| server.tell(&wish))).await;
+    if checked.iter().all(|answer| answer.as_ref().is_err_and(|failure| failure.after != After::Again)) {
+        return checked.into_iter().collect::<Result<Vec<_>, _>>().map(|_| 1);
+    }
+    servers.iter().zip(checked).for_each(|(server, answer)| eprintln!("{}", server.said(answer)));
+    let until = watch::Sender::new(Instant::now());
+    let hear = async {
+        let mut last = String::new();
+        loop {
+            match timeout(AGAIN, batches.recv()).await {
+                Ok(Some(batch)) => {
+                    let lasts = batch.readings.iter().map(|r| (r.fresh_until - r.available_at).0).max().unwrap_or(0);
+                    until.send_replace(Instant::now() + Duration::from_millis(lasts));
+                }
+                Ok(None) => return Err(Failure::new("the metadata service is asked no more", "start this again")),
+                Err(_) => {}
+            }
+            for status in feeds.status().iter().filter(|status| status.polls > 0) {
+                let how =
+                    status.failing.values().next().map_or_else(|| "answers".to_owned(), |why| format!("fails: {why}"));
+                say_anew(&mut last, format!("the metadata service {how}"));
+            }
+        }
+    };
+    tokio::select! {
+        ended = hear => ended,
+        _ = try_join_all(servers.iter().map(|server| server.relay(&wish, until.subscribe()))) => Ok(1),
+    }
+}
+
+fn say_anew(last: &mut String, now: String) {
+    if *last != now {
+        eprintln!("{now}");
+        *last = now;
+    }
+}
+
+impl Server<'_> {
+    async fn tell(&self, wish: &NoticeRequest) -> Result<Done, Failure> {
+        let silent = |_| Failure::new(format!("no answer within {PATIENCE:?}"), "it may be said again").retryable();
+        timeout(PATIENCE, self.1.post("/v1/notices", wish)).await.map_err(silent)?
+    }
+
+    fn said(&self, answer: Result<Done, Failure>) -> String {
+        format!("{}: {}", self.0, answer.map_or_else(|failure| failure.message, |done| done.sentences.join("; ")))
+    }
+
+    /// Each at its own pace: one that hangs keeps no other waiting.
+    async fn relay(
+        &self,
+        wish: &NoticeRequest,
+        mut until: watch::Receiver<Instant>,
+    ) -> Result<(), watch::error::RecvError> {
+        let mut last = String::new();
+        loop {
+            let left = *until.wait_for(|until| *until > Instant::now() + AGAIN).await? - Instant::now();
+            let answer =
+                self.tell(&NoticeRequest { for_ms: left.as_millis() as u64, dry_run: false, ..wish.clone() }).await;
+            if answer.as_ref().map_or(true, |done| done.changed) {
+                say_anew(&mut last, self.said(answer));
+            }
+            sleep(AGAIN).await;
+        }
+    }
+}
