@@ -2,6 +2,7 @@
 //! bringing back by place ("what dies, dies with everything placed there"); refuses to measure and to tell stories.
 
 mod control;
+mod machines;
 
 use crate::backend::{self, ANCHOR, BackendSpec};
 use crate::envoy;
@@ -188,17 +189,22 @@ impl Cast {
             counts: BTreeMap::new(),
             slot,
         };
-        cast.start_all(timeline).await?;
+        cast.start_all(shipped.machines, &shipped.server_flags, timeline).await?;
         Ok(cast)
     }
 
-    async fn start_all(&mut self, timeline: &Timeline) -> anyhow::Result<()> {
-        self.start_backends()?;
+    async fn start_all(
+        &mut self,
+        machines: Option<&str>,
+        server_flags: &[String],
+        timeline: &Timeline,
+    ) -> anyhow::Result<()> {
+        self.start_backends(machines)?;
         for (name, at) in self.topology.references.clone() {
             self.own(&format!("reference {name}"), OUTSIDE, &["reference", &at.to_string()])?;
         }
         if self.options.control {
-            self.start_control(timeline).await?;
+            self.start_control(server_flags, timeline).await?;
         }
         self.start_proxies(timeline).await?;
         if self.options.control && self.options.subscribers > 0 {
@@ -224,7 +230,7 @@ impl Cast {
         out
     }
 
-    fn start_backends(&mut self) -> anyhow::Result<()> {
+    fn start_backends(&mut self, machines: Option<&str>) -> anyhow::Result<()> {
         for region in self.topology.regions.clone() {
             let rps = region.capacity_milli_rps / 1000;
             let spec = BackendSpec {
@@ -238,7 +244,11 @@ impl Cast {
                 jurisdiction: region.jurisdiction.clone(),
                 endpoints: region.endpoints.clone(),
             };
-            self.own_spec(&format!("backend {}", region.name), &region.site, "backend", &spec)?;
+            if machines == Some(&region.name) {
+                self.start_machines(&region.site, &spec)?;
+            } else {
+                self.own_spec(&format!("backend {}", region.name), &region.site, "backend", &spec)?;
+            }
         }
         Ok(())
     }

@@ -4,12 +4,14 @@ use crate::cast::{Cast, Options};
 use crate::databases::stories::{Story as DatabaseStory, outcome};
 use crate::fleet_dir;
 use crate::play::Player;
-use crate::shape::{Ailing, Database, DemoJson, Rollout, Servers, StoryRow};
+use crate::priced;
+use crate::shape::{Ailing, Database, DemoJson, Money, Rollout, Servers, Storm, StoryRow};
 use crate::stories::{self, Fault, Story};
 use crate::summary::{self, Run, SEVERAL};
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
 use std::path::{Path, PathBuf};
+use tidegate_domain::PicoDollars;
 
 /// What was asked for.
 #[derive(Debug, Clone)]
@@ -44,7 +46,8 @@ fn chosen(options: &DemoOptions, network: Option<&str>) -> anyhow::Result<Vec<St
     if options.stories.is_empty() {
         return Ok(all.into_iter().filter(|s| options.all || s.short).collect());
     }
-    let names: Vec<&str> = all.iter().map(|s| s.name).chain(DatabaseStory::ALL.map(DatabaseStory::name)).collect();
+    let names: Vec<&str> =
+        all.iter().map(|s| s.name).chain(DatabaseStory::ALL.map(DatabaseStory::name)).chain(priced::NAMES).collect();
     for asked in &options.stories {
         anyhow::ensure!(names.contains(&asked.as_str()), "no story `{asked}`; there are: {}", names.join(", "));
     }
@@ -57,19 +60,33 @@ pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     // What cannot be played is said before anything is started.
     let wanted = chosen(&options, None)?;
     let mut databases = DatabaseStory::ALL.to_vec();
-    databases.retain(|s| options.stories.iter().any(|n| n == s.name()) || (options.all && options.stories.is_empty()));
-    anyhow::ensure!(!options.stay || !wanted.is_empty(), "--stay keeps proxies up, and these stories have none");
+    let asked = |name: &str| options.stories.iter().any(|n| n == name) || (options.all && options.stories.is_empty());
+    databases.retain(|s| asked(s.name()));
+    let priced: Vec<&str> = priced::NAMES.into_iter().filter(|name| asked(name)).collect();
+    anyhow::ensure!(
+        !options.stay || wanted.len() + priced.len() > 0,
+        "--stay keeps proxies up, and these stories have none"
+    );
     fresh(&options.cast.runs)?;
     let timeline = Timeline::new(options.headless);
     for story in &databases {
         story.play(&options.cast.runs, &timeline).await?;
+    }
+    for name in &priced {
+        let player = priced::play(name, &options.cast, &timeline).await?;
+        if options.stay && wanted.is_empty() && priced.last() == Some(name) {
+            let ok = report(&timeline, &options)?;
+            STAYS.get_or_init(|| ok);
+            stay(&player.cast, &timeline).await;
+        }
+        player.cast.close().await;
     }
     if !wanted.is_empty() {
         traffic(&options, &wanted, &timeline).await?;
     }
     let ok = report(&timeline, &options)?;
     let took = crate::clock::ms_between(started, crate::clock::now_ns()) / 1000;
-    timeline.always(&format!("{} stories in {took} s", wanted.len() + databases.len()));
+    timeline.always(&format!("{} stories in {took} s", wanted.len() + databases.len() + priced.len()));
     if !options.keep_runs {
         let _ = std::fs::remove_dir_all(&options.cast.runs);
     }
@@ -139,7 +156,10 @@ fn report(timeline: &Timeline, options: &DemoOptions) -> anyhow::Result<bool> {
 /// A run's directory must not hold another run's lines.
 fn fresh(dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir)?;
-    let used = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER].iter().any(|name| dir.join(name).exists());
+    let used = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER]
+        .iter()
+        .chain(&priced::NAMES)
+        .any(|name| dir.join(name).exists());
     anyhow::ensure!(!used, "{} holds a run already: name an empty directory", dir.display());
     Ok(())
 }
@@ -219,7 +239,9 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
         "over limit",
         "",
     ]);
-    table.add_rows(json.stories.iter().filter(|row| row.measures.database.is_none()).map(cells));
+    table.add_rows(
+        json.stories.iter().filter(|row| row.measures.database.is_none() || row.measures.requests > 0).map(cells),
+    );
     for table in [table, database_table(&json.stories)].iter().filter(|table| !table.is_empty()) {
         timeline.always(&format!("\n{table}"));
     }
@@ -239,11 +261,15 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
         }
     }
     for row in &json.stories {
-        if let Some(servers) = &row.measures.servers {
-            timeline.always(&format!("  {} · {}", row.name, servers_line(servers)));
-        }
-        if let Some(rollout) = &row.measures.rollout {
-            timeline.always(&format!("  {} · {}", row.name, rollout_line(rollout)));
+        let m = &row.measures;
+        let lines = [
+            m.servers.as_ref().map(servers_line),
+            m.rollout.as_ref().map(rollout_line),
+            m.money.as_ref().map(money_line),
+            m.storm.as_ref().map(storm_line),
+        ];
+        for line in lines.into_iter().flatten() {
+            timeline.always(&format!("  {} · {line}", row.name));
         }
     }
     let envoy =
@@ -281,6 +307,31 @@ fn database_table(rows: &[StoryRow]) -> comfy_table::Table {
     };
     table.add_rows(rows.iter().filter_map(|row| Some(cells(row, row.measures.database.as_ref()?))));
     table
+}
+
+/// What money did, in a line.
+fn money_line(m: &Money) -> String {
+    let [peak, end] =
+        [m.hourly_peak_micros, m.hourly_end_micros].map(|micros| PicoDollars(i128::from(micros) * 1_000_000));
+    let when = m.spike_to_move_ms.map_or_else(String::new, |ms| format!(", {} s into the spike", ms / 1_000));
+    let (class, moves) = (priced::CLASS, tidegate_api::words::counted(m.moves as usize, "move"));
+    format!(
+        "{class}: {} refusals, {moves} for money{when}; an hour cost {peak} at most and {end} at the end; \
+         Belgium saw {} requests of `open` and {} of other classes",
+        m.refusals, m.belgium_open, m.belgium_others
+    )
+}
+
+/// What evictions did, in a line.
+fn storm_line(s: &Storm) -> String {
+    format!(
+        "{} of {} machines went within {} s, each empty within {} ms of its notice; no region took more than {} % of what left",
+        s.evicted,
+        s.machines,
+        s.within_ms / 1_000,
+        s.notice_to_empty_ms,
+        s.largest_gain_bps.div_ceil(100)
+    )
 }
 
 /// What several servers did, in a line.

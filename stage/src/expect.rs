@@ -1,6 +1,8 @@
 //! What must hold in every story, as sentences over its row. Owns the demo's invariants; refuses gates of speed: those
 //! are the bench's, with targets of their own.
 
+mod priced;
+
 use crate::shape::{ProxyCount, StoryRow};
 use crate::stories::{BAD_ROLLOUT, DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE};
 
@@ -81,7 +83,7 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
     if row.name == "forbidden-cheapest" && m.control_forbidden_requests.unwrap_or(0) == 0 {
         out.push("the control run reached nothing forbidden: the counter is not to be trusted".to_owned());
     }
-    out.extend([ailing(row), servers(row), rollout(row), shares(row)].concat());
+    out.extend([ailing(row), servers(row), rollout(row), shares(row), priced::broken(row)].concat());
     if m.requests == 0 {
         out.push("no request was sent: nothing was measured".to_owned());
     }

@@ -13,8 +13,12 @@ use tidegate_domain::{Bps, CheckKind, ClassMatch, Fleet, Millis, Permitted, Pico
 pub(crate) struct Shipped {
     /// The fleet of the example.
     pub fleet: Fleet,
-    /// Policy documents, (path, text), as shipped.
+    /// Documents of policy and prices, (path, text), which are handed on as they are.
     pub policy: Vec<(String, String)>,
+    /// What servers are started with besides.
+    pub server_flags: Vec<String>,
+    /// A region whose endpoints are a process each, so that they can die one by one.
+    pub machines: Option<&'static str>,
 }
 
 /// Reads the shipped example.
@@ -26,7 +30,7 @@ pub(crate) fn example() -> anyhow::Result<Shipped> {
     let mut policy = vec![file("policy.yaml", &[document("Policy", "residency", &spec)])?];
     policy.extend(loaded.policy);
     policy.extend(loaded.policy_tests);
-    Ok(Shipped { fleet: loaded.fleet, policy })
+    Ok(Shipped { fleet: loaded.fleet, policy, server_flags: Vec::new(), machines: None })
 }
 
 /// Puts the stage's addresses into `fleet`, 20 s for minimum residency (a demo has no half hour), and declares the load
@@ -67,7 +71,10 @@ pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<St
             service.listener.address = envoy.address.ip().to_string();
         }
     }
-    fleet.rules.min_residency = Millis(20_000);
+    // A story with prices has a time of its own.
+    if fleet.economics.is_none() {
+        fleet.rules.min_residency = Millis(20_000);
+    }
     fleet
 }
 

@@ -19,6 +19,7 @@ mod ledger;
 mod load;
 mod network;
 mod play;
+mod priced;
 mod process;
 mod programs;
 mod raw;

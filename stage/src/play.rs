@@ -5,6 +5,7 @@ mod ailing;
 mod control;
 mod outage;
 mod people;
+mod priced;
 mod rollout;
 mod senses;
 mod splits;
@@ -29,6 +30,8 @@ const SETTLED: Duration = Duration::from_secs(12);
 #[derive(Debug)]
 pub(crate) struct Player<'a> {
     pub cast: Cast,
+    /// Of a story with prices.
+    pub props: Option<crate::priced::Props>,
     marks: Lines,
     timeline: &'a Timeline,
     /// Name of the story that is on, with its control suffix.
@@ -60,6 +63,7 @@ impl<'a> Player<'a> {
         let http = reqwest::Client::builder().timeout(Duration::from_millis(800)).no_proxy().build()?;
         Ok(Self {
             cast,
+            props: None,
             marks,
             timeline,
             story: String::new(),
@@ -245,6 +249,7 @@ impl<'a> Player<'a> {
             Step::RenewAll => self.renew_all().await?,
             Step::ServerBack(bound) => self.server_back(*bound).await?,
             Step::RestartEdge => self.restart_edge().await?,
+            Step::Money(turn) => self.turn(turn).await?,
             Step::Control => self.control(),
             Step::SharesSame => {
                 let now = self.splits().await;

@@ -143,6 +143,12 @@ pub(crate) enum MarkKind {
     Refilling { provider: String },
     /// An operator sends a configuration, for one edge to try first.
     Applied,
+    /// A feed's price rises.
+    Spiked,
+    /// This machine's metadata service announces its end.
+    Noticed { endpoint: String },
+    /// It is killed.
+    Evicted { endpoint: String },
     /// The story could not be played here.
     Skipped { why: String },
     /// The story is over.
@@ -185,6 +191,8 @@ pub(crate) enum ServerLine {
     StoreLed { t_ns: u64, place: String },
     /// A configuration that `edge` tries first came to this stage: `trying`, `watched`, `taken`, `rolled back`.
     Rollout { t_ns: u64, edge: String, stage: String },
+    /// What money said of a split, and what an hour of it cost, when either changed.
+    Ruled { t_ns: u64, class: String, group: Option<String>, hourly_micros: i64, ruling: tidegate_api::RulingLine },
 }
 
 /// A line of `names.jsonl`: whether a proxy knew the name that a configuration on its way gives the service. Only one

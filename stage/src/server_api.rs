@@ -61,7 +61,7 @@ impl Server {
     fn base(&self) -> &str {
         &self.bases[self.asked.load(Ordering::Relaxed)]
     }
-    async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         let answer = self.http.get(format!("{}{path}", self.base())).bearer_auth(&self.token).send().await?;
         read(path, answer).await
     }
@@ -225,7 +225,7 @@ impl Feed {
         }
         self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((at, event));
     }
-    /// When the verdict "down" on `provider` came, if it has since `since_ns`.
+    /// When the verdict "down" on `provider`, or on a region, came, if it has since `since_ns`.
     pub(crate) fn provider_down(&self, provider: &str, since_ns: u64) -> Option<u64> {
         let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let found = events.iter().find(|(t, e)| *t >= since_ns && says_down(e, provider));
@@ -257,7 +257,7 @@ fn accuses(event: &EventLine) -> bool {
 }
 
 fn says_down(event: &EventLine, provider: &str) -> bool {
-    let about = event.about.strip_prefix("provider ").unwrap_or(&event.about);
+    let about = ["provider ", "region "].iter().find_map(|kind| event.about.strip_prefix(kind)).unwrap_or(&event.about);
     event.kind == "verdict" && about == provider && event.text.to_lowercase().contains("down")
 }
 

@@ -42,7 +42,7 @@ impl StoryRow {
     /// Something dies in it, and a verdict has to come.
     pub(crate) fn is_outage(&self) -> bool {
         self.name.starts_with("provider-")
-            || ["capacity-cascade", "two-providers", "control-plane-death", FAR, DEAD_CLOUD]
+            || ["capacity-cascade", "two-providers", "control-plane-death", FAR, DEAD_CLOUD, crate::priced::PAYROLL]
                 .contains(&self.name.as_str())
     }
 }
@@ -161,8 +161,54 @@ pub(crate) struct Measures {
     /// What came of the configurations that an operator sent, in the story that has some.
     #[serde(default)]
     pub rollout: Option<Rollout>,
+    /// What money did, in the stories with prices.
+    #[serde(default)]
+    pub money: Option<Money>,
+    /// What became of evicted machines and their load, in the story that has some.
+    #[serde(default)]
+    pub storm: Option<Storm>,
     /// Requests and failures by proxy.
     pub by_proxy: BTreeMap<String, ProxyCount>,
+}
+
+/// Of `payroll/eu`, where nothing else is said. Rulings are the server's word, requests the backends'.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Money {
+    /// Rulings that refused a move, with its numbers.
+    pub refusals: u64,
+    /// Moves for money.
+    pub moves: u64,
+    /// Of all classes, those with less evidence than they need, or a forecast that does not pay for them.
+    pub unfounded_moves: u64,
+    /// From the last rise of a price to the first move.
+    pub spike_to_move_ms: Option<i64>,
+    /// The dearest hour, in millionths of a dollar.
+    pub hourly_peak_micros: i64,
+    /// The last one.
+    pub hourly_end_micros: i64,
+    /// Its requests at Azure in the last 5 s.
+    pub left_at_azure: u64,
+    /// Requests that Belgium saw in the whole run, of the class that may be there.
+    pub belgium_open: u64,
+    /// And of any other.
+    pub belgium_others: u64,
+}
+
+/// Evictions from one pool, by the backends' lines.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Storm {
+    /// Of the pool.
+    pub machines: u64,
+    /// Those that had served, got notice, and were killed.
+    pub evicted: u64,
+    /// From the first notice to the last kill.
+    pub within_ms: i64,
+    /// The longest from a notice to that machine's last request.
+    pub notice_to_empty_ms: i64,
+    /// Of what other regions gained, the part of the one that gained most, in basis points.
+    pub largest_gain_bps: u64,
+    /// Spans of 5 s in which the machines without a notice were given more than their part of the pool's limit.
+    pub spans_over_limit: u64,
 }
 
 /// Several servers on an etcd, in one story.

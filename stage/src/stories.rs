@@ -92,6 +92,8 @@ pub(crate) enum Step {
     ServerBack(Duration),
     /// The edge is restarted without any server.
     RestartEdge,
+    /// Of a story with prices.
+    Money(crate::priced::Turn),
     /// The part of the story that must trip the counter.
     Control,
     /// The shares did not change since `Before`.

@@ -6,6 +6,7 @@
 
 mod ailing;
 mod integrity;
+mod money;
 mod reached;
 mod rollout;
 mod servers;
@@ -62,7 +63,9 @@ pub(crate) const SEVERAL: &str = "several-servers";
 /// The summary of a run's directory, with those of the parts that lie under it.
 pub(crate) fn of(dir: &Path) -> anyhow::Result<DemoJson> {
     let databases = crate::databases::stories::outcome::rows(dir)?;
-    let mut all = if databases.is_empty() || dir.join(RUN_FILE).exists() {
+    let parts: Vec<_> =
+        [SEVERAL].iter().chain(&crate::priced::NAMES).map(|part| dir.join(part)).filter(|part| part.exists()).collect();
+    let mut all = if (databases.is_empty() && parts.is_empty()) || dir.join(RUN_FILE).exists() {
         Run::read(dir)?.summarise()
     } else {
         DemoJson {
@@ -73,8 +76,9 @@ pub(crate) fn of(dir: &Path) -> anyhow::Result<DemoJson> {
             faults: Vec::new(),
         }
     };
-    if dir.join(SEVERAL).join(RUN_FILE).exists() {
-        let part = Run::read(&dir.join(SEVERAL))?.summarise();
+    for part in parts {
+        let part = Run::read(&part)?.summarise();
+        all.envoy_version = part.envoy_version;
         all.ok &= part.ok;
         all.stories.extend(part.stories);
         all.faults.extend(part.faults);
@@ -100,6 +104,8 @@ pub(crate) struct Run {
     named: Vec<Named>,
     /// Regions whose backends have said that they came up.
     up: BTreeSet<String>,
+    /// Of the story that has a database beside its proxies.
+    database: Option<StoryRow>,
 }
 
 impl Run {
@@ -122,6 +128,7 @@ impl Run {
             traffic: Vec::new(),
             named: Vec::new(),
             up: BTreeSet::new(),
+            database: crate::databases::stories::outcome::row(dir, crate::priced::PAYROLL)?,
         };
         let mut names: Vec<_> = std::fs::read_dir(dir)?.filter_map(|e| e.ok().map(|e| e.path())).collect();
         names.sort();
@@ -214,6 +221,7 @@ impl Run {
     fn row(&self, story: &StorySpan) -> StoryRow {
         let anchor = self.facts.proxies.iter().any(|p| p == crate::backend::ANCHOR);
         let mut broken: Vec<String> = story.broken.clone();
+        broken.extend(self.database.iter().flat_map(|row| row.broken.clone()));
         if story.end.is_none() {
             broken.push("the story was not played to its end".to_owned());
         }
@@ -247,6 +255,8 @@ impl Run {
         });
         m.failed_in_flight = self.part(mine, |s| story.caught(s)).failed;
         if !anchor {
+            (m.money, m.storm) = (self.money(story), self.storm(story));
+            m.database = self.database.as_ref().and_then(|row| row.measures.database.clone());
             m.reached_drained = self.reached_drained(story);
             m.empty_or_older = self.empty_or_older(story);
             m.idle_forbidden_s = self.idle_forbidden_s(story);

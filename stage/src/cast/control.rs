@@ -22,7 +22,7 @@ const PREFIX: &str = "/tidegate";
 const PATIENCE: Duration = Duration::from_secs(30);
 
 impl Cast {
-    pub(super) async fn start_control(&mut self, timeline: &Timeline) -> anyhow::Result<()> {
+    pub(super) async fn start_control(&mut self, flags: &[String], timeline: &Timeline) -> anyhow::Result<()> {
         let documents = fleet_dir::documents(&self.fleet, &self.policy)?;
         fleet_dir::write(&self.paths.file("fleet"), &documents)?;
         if self.options.servers == ControlPlane::EachProvider {
@@ -30,7 +30,9 @@ impl Cast {
         }
         for (i, at) in self.topology.servers.clone().iter().enumerate() {
             let place = self.etcd.as_ref().map(|etcd| etcd.place_beside(i, PREFIX));
-            self.start(&programs::server(&self.paths, &self.secrets, at, place)?)?;
+            let mut recipe = programs::server(&self.paths, &self.secrets, at, place)?;
+            recipe.args.extend_from_slice(flags);
+            self.start(&recipe)?;
             // The first one drives because it comes first.
             self.await_server(i).await?;
             let server = self.server.at(i);

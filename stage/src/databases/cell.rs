@@ -79,6 +79,15 @@ impl Cell {
     /// # Errors
     /// With the parts' last words, when one does not come up.
     pub async fn start(ground: Arc<Ground>, plan: &Plan) -> Result<Self> {
+        let mut cell = Self::undriven(ground, plan, "payroll/eu").await?;
+        cell.fleet = Fleet::start(&cell.ground, &cell.servers, &cell.secrets)?;
+        cell.servers.iter_mut().try_for_each(Server::start)?;
+        cell.steady().await.with_context(|| cell.words())?;
+        Ok(cell)
+    }
+
+    /// The members and their etcd alone, with data of `class`: no server is started, and no fleet.
+    pub(crate) async fn undriven(ground: Arc<Ground>, plan: &Plan, class: &str) -> Result<Self> {
         let store = ground.etcd(plan.store_members).await?;
         let place = |i: usize| store.place_beside(i % plan.store_members, PREFIX);
         let secrets = programs::secrets(&ground.paths)?;
@@ -91,7 +100,7 @@ impl Cell {
         for i in 0..plan.servers {
             servers.push(Server::new(&ground, i, place(i), secrets.clone()).await?);
         }
-        fleet::write_database(&ground, &members, plan)?;
+        fleet::write_database(&ground, &members, plan, class)?;
         let first = members.first().context("a database needs a member")?;
         init(&first.data()).await?;
         alone(&first.data(), &format!("create role tidegate_standby superuser replication login; {SCHEMA}")).await?;
@@ -99,12 +108,23 @@ impl Cell {
         alone(&first.data(), "alter system set log_line_prefix = '%n '").await?;
         first.found().await?;
         members.iter_mut().try_for_each(Member::start)?;
-        let fleet = Fleet::start(&ground, &servers, &secrets)?;
-        servers.iter_mut().try_for_each(Server::start)?;
         let api = server_api::Server::new(&servers.iter().map(|s| s.api).collect::<Vec<_>>(), &secrets.token)?;
-        let cell = Self { members, servers, store, fleet, api, secrets, ground };
-        cell.steady().await.with_context(|| cell.words())?;
-        Ok(cell)
+        Ok(Self { members, servers, store, fleet: Fleet::none(&ground)?, api, secrets, ground })
+    }
+
+    /// With these the server of another fleet takes the place of the first one here.
+    pub(crate) fn driving_flags(&self) -> Vec<String> {
+        let own = vec![
+            format!("--store={}", self.servers[0].store),
+            format!("--cost-dir={}", self.ground.paths.file("cost").display()),
+        ];
+        [own, self.servers[0].driving_flags()].concat()
+    }
+
+    /// That server is asked from now on. Waits until the database is steady.
+    pub(crate) async fn driven_by(&mut self, api: server_api::Server) -> Result<()> {
+        self.api = api;
+        self.steady().await.map(drop).with_context(|| self.words())
     }
 
     /// Runs `tidegate` with an admin's token, and gives its standard output.

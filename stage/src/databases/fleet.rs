@@ -39,6 +39,15 @@ pub struct Fleet {
 }
 
 impl Fleet {
+    /// Nothing of it runs.
+    pub(super) fn none(ground: &Ground) -> Result<Self> {
+        Ok(Self {
+            listener: ground.address(Host::Control)?,
+            endpoints: Vec::new(),
+            _probers_and_references: Vec::new(),
+        })
+    }
+
     /// Writes the folder `fleet` and starts all that it names.
     pub(super) fn start(ground: &Ground, servers: &[Server], secrets: &Secrets) -> Result<Self> {
         let stage = ground.program("tidegate-stage")?;
@@ -87,8 +96,8 @@ pub(super) fn database_file(ground: &Ground) -> PathBuf {
     ground.paths.file(&format!("{DATABASE}.yaml"))
 }
 
-pub(super) fn write_database(ground: &Ground, members: &[Member], plan: &Plan) -> Result<()> {
-    let mut spec = format!("\n  writesWaitFor: {}\n  class: payroll/eu\n  members:\n", plan.writes_wait_for);
+pub(super) fn write_database(ground: &Ground, members: &[Member], plan: &Plan, class: &str) -> Result<()> {
+    let mut spec = format!("\n  writesWaitFor: {}\n  class: {class}\n  members:\n", plan.writes_wait_for);
     for (number, Member { name, region, agent, writer, replication, reader, .. }) in members.iter().enumerate() {
         spec += &format!(
             "    - name: {name}

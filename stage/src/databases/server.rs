@@ -60,16 +60,22 @@ impl Server {
         self.process.iter().for_each(|process| process.signal(signal));
     }
 
+    pub(super) fn driving_flags(&self) -> Vec<String> {
+        let paths = &self.ground.paths;
+        let mut all = flags(&[
+            ("--databases", &paths.work.display()),
+            ("--tls-cert", &paths.file(&format!("{}.pem", self.name)).display()),
+            ("--tls-ca", &paths.file("ca.pem").display()),
+        ]);
+        all.push("--tls-optional".to_owned());
+        all
+    }
+
     fn recipe(&self) -> Result<Recipe> {
         let (paths, place) = (&self.ground.paths, Host::Control.site().0);
         let at = ServerAt { name: self.name.clone(), place, api: self.api, ads: self.xds, gossip: self.gossip };
         let mut recipe = programs::server(paths, &self.secrets, &at, Some(self.store.clone()))?;
-        recipe.args.extend(flags(&[
-            ("--databases", &paths.work.display()),
-            ("--tls-cert", &paths.file(&format!("{}.pem", self.name)).display()),
-            ("--tls-ca", &paths.file("ca.pem").display()),
-        ]));
-        recipe.args.push("--tls-optional".to_owned());
+        recipe.args.extend(self.driving_flags());
         // It would push the reason out of the last words.
         recipe.env.push(("RUST_LIB_BACKTRACE".to_owned(), "0".to_owned()));
         recipe.env.extend(self.env.iter().cloned());

@@ -68,7 +68,7 @@ impl Story {
             timeline.always(&scene.cell.words());
             scene.outcome.failure = Some(format!("{error:#}"));
         }
-        scene.outcome.write(runs, self)
+        scene.outcome.write(runs, self.name())
     }
 }
 

@@ -1,10 +1,11 @@
 //! An outage: makes it, waits for the verdict and for everybody's acknowledgement, and ends it. Owns acting on what runs;
 //! refuses to judge times: `summary` takes them from the server's own words.
 
-use super::{Player, provider_of};
+use super::Player;
 use crate::backend::ANCHOR;
 use crate::cast::read_tries;
 use crate::clock::now_ns;
+use crate::network::stands_at;
 use crate::process::until;
 use crate::raw::{Lines, MarkKind, ServerLine};
 use crate::stories::Fault;
@@ -97,7 +98,7 @@ impl Player<'_> {
         let found: (u64, Vec<String>) = until("a plan without the dead provider", bound, || async {
             let (generation, splits) = server.splits().await.ok()?;
             let carries: BTreeSet<String> = splits.iter().flat_map(|s| s.shares.keys().cloned()).collect();
-            let left = carries.iter().any(|r| dead.contains(provider_of(r)));
+            let left = carries.iter().any(|r| dead.iter().any(|place| stands_at(r, place)));
             (!left && !splits.is_empty()).then(|| (generation, carries.into_iter().collect()))
         })
         .await?;

@@ -34,6 +34,11 @@ pub(super) struct StorySpan {
     unjudged: Vec<(u64, u64)>,
     /// When an operator sent a configuration.
     pub(super) applied: Vec<u64>,
+    /// When a price last rose.
+    pub(super) spiked: Option<u64>,
+    /// When each machine got notice, and when it was killed.
+    pub(super) noticed: BTreeMap<String, u64>,
+    pub(super) evicted: BTreeMap<String, u64>,
     /// Provider, from when it was empty, and until when it had to stay so.
     pub(super) emptied: Vec<(String, u64, u64)>,
 }
@@ -75,6 +80,9 @@ impl StorySpan {
                     *until = t.min(*until);
                 }
             }
+            MarkKind::Spiked => self.spiked = Some(t),
+            MarkKind::Noticed { endpoint } => drop(self.noticed.insert(endpoint.clone(), t)),
+            MarkKind::Evicted { endpoint } => drop(self.evicted.insert(endpoint.clone(), t)),
             MarkKind::Applied => self.applied.push(t),
             MarkKind::Claim { held: true, .. } => {}
             MarkKind::Claim { text, held: false } => self.broken.push(text.clone()),
@@ -103,7 +111,7 @@ impl StorySpan {
         };
         let verdicts: Option<Vec<u64>> = self.dead.iter().map(on).collect();
         self.verdict = verdicts.and_then(|v| v.into_iter().max()).filter(|t| *t <= end);
-        let rid = |region: &String| !self.dead.iter().any(|p| region.split('/').next() == Some(p));
+        let rid = |region: &String| !self.dead.iter().any(|p| crate::network::stands_at(region, p));
         let planned = said.iter().find_map(|l| match l {
             ServerLine::Plan { t_ns, carries, .. }
                 if *t_ns >= fault && !carries.is_empty() && carries.iter().all(rid) =>

@@ -14,7 +14,7 @@ pub(crate) const FOLDER: &str = "databases";
 
 /// What was written down. The primary was the first member.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     /// The kill, or the order of a switchover; ns since boot.
     pub fault_ns: u64,
     pub refusals: Vec<String>,
@@ -30,23 +30,25 @@ pub(super) struct Outcome {
 
 /// A row for each story that has its file under `runs`.
 pub(crate) fn rows(runs: &Path) -> Result<Vec<StoryRow>> {
-    let row = |story: Story| {
-        let path = file(runs, story);
-        let outcome: Outcome =
-            serde_json::from_slice(&std::fs::read(&path)?).with_context(|| path.display().to_string())?;
-        let (database, broken) = (outcome.measures(), outcome.broken());
-        let measures = Measures { database, ..Measures::default() };
-        Ok(StoryRow { name: story.name().to_owned(), measures, anchor: None, skipped: None, broken })
-    };
-    Story::ALL.into_iter().filter(|story| file(runs, *story).exists()).map(row).collect()
+    Story::ALL.into_iter().filter_map(|story| row(runs, story.name()).transpose()).collect()
 }
 
-fn file(runs: &Path, story: Story) -> PathBuf {
-    runs.join(FOLDER).join(format!("{}.json", story.name()))
+/// None where it has no file.
+pub(crate) fn row(runs: &Path, story: &str) -> Result<Option<StoryRow>> {
+    let Some(path) = Some(file(runs, story)).filter(|path| path.exists()) else { return Ok(None) };
+    let outcome: Outcome =
+        serde_json::from_slice(&std::fs::read(&path)?).with_context(|| path.display().to_string())?;
+    let (database, broken) = (outcome.measures(), outcome.broken());
+    let measures = Measures { database, ..Measures::default() };
+    Ok(Some(StoryRow { name: story.to_owned(), measures, anchor: None, skipped: None, broken }))
+}
+
+fn file(runs: &Path, story: &str) -> PathBuf {
+    runs.join(FOLDER).join(format!("{story}.json"))
 }
 
 impl Outcome {
-    pub(super) fn write(&self, runs: &Path, story: Story) -> Result<()> {
+    pub(crate) fn write(&self, runs: &Path, story: &str) -> Result<()> {
         std::fs::create_dir_all(runs.join(FOLDER))?;
         Ok(std::fs::write(file(runs, story), serde_json::to_vec(self)?)?)
     }

@@ -1,0 +1,71 @@
+//! Spot machines: each a backend and a watcher of its own, which die together.
+
+use super::Cast;
+use crate::backend::BackendSpec;
+use crate::process::{Recipe, until};
+use crate::programs::private;
+use crate::server_api::Server;
+use std::time::Duration;
+use tidegate_api::tokens::{Role, new_token};
+
+impl Cast {
+    pub(super) fn start_machines(&mut self, site: &str, region: &BackendSpec) -> anyhow::Result<()> {
+        for (name, address) in &region.endpoints {
+            let spec = BackendSpec {
+                workers: region.workers.div_ceil(region.endpoints.len()),
+                raw: self.options.runs.join(format!("backend-{name}.jsonl")),
+                control: self.control_of(name),
+                endpoints: [(name.clone(), *address)].into(),
+                ..region.clone()
+            };
+            self.own_spec(&format!("backend {name}"), site, "backend", &spec)?;
+        }
+        Ok(())
+    }
+
+    /// The endpoints of a region.
+    pub(crate) fn machines(&self, region: &str) -> Vec<String> {
+        self.topology.regions.iter().filter(|r| r.name == region).flat_map(|r| r.endpoints.keys().cloned()).collect()
+    }
+
+    /// Returns when each has heard its `metadata` service.
+    pub(crate) async fn start_watchers(
+        &mut self,
+        region: &str,
+        metadata: impl Fn(&str) -> String,
+    ) -> anyhow::Result<()> {
+        let (api, patience) = (self.topology.servers[0].api, Duration::from_secs(30));
+        let mut lines = std::fs::read_to_string(&self.secrets.tokens)?;
+        let mut admit = |subject: &str, role| {
+            let (token, line) = new_token(subject, role, None).map_err(anyhow::Error::msg)?;
+            lines += &format!("{line}\n");
+            anyhow::Ok(token)
+        };
+        for machine in self.machines(region) {
+            private(&self.paths.file(&format!("{machine}.token")), &admit(&machine, Role::Machine)?)?;
+        }
+        let last = Server::new(&[api], &admit("onlooker", Role::Viewer)?)?;
+        private(&self.secrets.tokens, &lines)?;
+        until("the server has read the new tokens", patience, || async { last.status().await.ok() }).await?;
+        for machine in self.machines(region) {
+            let mut args = ["notice", "watch", &machine, "--cloud=azure"].map(str::to_owned).to_vec();
+            args.extend([format!("--metadata={}", metadata(&machine)), format!("--server=http://{api}")]);
+            args.push(format!("--token-file={}", self.paths.file(&format!("{machine}.token")).display()));
+            let (name, program) = (format!("watcher {machine}"), self.paths.program("tidegate")?);
+            self.start(&Recipe {
+                log: self.paths.log(&name),
+                name,
+                place: region.to_owned(),
+                program,
+                args,
+                env: Vec::new(),
+            })?;
+        }
+        for name in self.machines(region).iter().map(|machine| format!("watcher {machine}")) {
+            let heard =
+                until(&name, patience, || async { self.last_words(&name).contains("service answers").then_some(()) });
+            heard.await.map_err(|e| anyhow::anyhow!("{e}\n{}", self.last_words(&name)))?;
+        }
+        Ok(())
+    }
+}

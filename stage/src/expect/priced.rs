@@ -1,0 +1,103 @@
+//! What must hold in the stories with prices. The times of `payroll` are the product's promise, and so are judged here.
+
+use crate::priced::{NAMES, PAYROLL, SPIKE, STORM};
+use crate::shape::StoryRow;
+
+/// A quarter of an hour of prices: longer than the spike that must move nothing.
+const HASTY_MS: i64 = 15_000;
+
+pub(super) fn broken(row: &StoryRow) -> Vec<String> {
+    let (name, m) = (row.name.as_str(), &row.measures);
+    if !NAMES.contains(&name) {
+        return Vec::new();
+    }
+    let (money, storm) = (m.money.clone().unwrap_or_default(), m.storm.clone().unwrap_or_default());
+    let mut all = vec![
+        (money.belgium_others == 0, "Belgium saw requests that may not be there"),
+        (money.belgium_open > 0, "Belgium served nothing at all: that it saw nothing forbidden proves little"),
+        (money.unfounded_moves == 0, "a move had too little evidence, or was not forecast to pay"),
+        (name == PAYROLL || m.failed_get + m.failed_post + m.failed_in_flight == 0, "requests failed"),
+    ];
+    if name == SPIKE || name == PAYROLL {
+        all.extend([
+            (money.refusals > 0, "no move was refused with its numbers"),
+            (money.moves == 1, "payroll/eu did not move exactly once"),
+            (money.spike_to_move_ms > Some(HASTY_MS), "it did not wait a quarter of an hour of prices"),
+            (money.hourly_end_micros < money.hourly_peak_micros, "an hour has not become cheaper"),
+            (money.left_at_azure == 0, "its requests still reach Azure, or do again"),
+        ]);
+    }
+    if name == STORM {
+        all.extend([
+            (
+                storm.evicted > 0 && storm.evicted * 10 >= storm.machines * 6 && storm.within_ms <= 90_000,
+                "less than 60 % of the pool went within 90 s",
+            ),
+            (storm.notice_to_empty_ms < 5_000, "a machine got requests 5 s after its notice"),
+            (storm.largest_gain_bps <= 8_000, "a stampede: one region took more than 80 % of what left"),
+            (storm.spans_over_limit == 0, "the machines that stayed were over their limit"),
+        ]);
+    }
+    if name == PAYROLL {
+        all.extend([
+            (m.fault_to_all_acked_ms.is_some_and(|ms| ms < 5_000), "traffic had not moved within 5 s"),
+            (m.failed_high_after_ack == 0, "requests of the highest class failed after all had acknowledged"),
+            (
+                m.database.as_ref().is_some_and(|d| d.kill_to_first_commit_ms < 10_000),
+                "no standby took writes within 10 s",
+            ),
+        ]);
+    }
+    all.into_iter().filter(|(held, _)| !held).map(|(_, words)| words.to_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shape::{Database, Measures, Money, Storm};
+
+    type Change = fn(&mut Measures, &mut Money, &mut Storm);
+
+    fn count(name: &str, change: Change) -> usize {
+        let mut m =
+            Measures { fault_to_all_acked_ms: Some(2_000), database: Some(Database::default()), ..Measures::default() };
+        let mut money = Money {
+            refusals: 1,
+            moves: 1,
+            spike_to_move_ms: Some(40_000),
+            hourly_peak_micros: 1,
+            belgium_open: 1,
+            ..Money::default()
+        };
+        let mut storm = Storm { machines: 10, evicted: 6, ..Storm::default() };
+        change(&mut m, &mut money, &mut storm);
+        let measures = Measures { money: Some(money), storm: Some(storm), ..m };
+        broken(&StoryRow { name: name.into(), measures, anchor: None, skipped: None, broken: Vec::new() }).len()
+    }
+
+    #[test]
+    fn each_invariant_of_money_can_break() {
+        let cases: [(&str, Change); 17] = [
+            (SPIKE, |m, _, _| m.failed_post = 1),
+            (SPIKE, |_, m, _| m.unfounded_moves = 1),
+            (SPIKE, |_, m, _| m.refusals = 0),
+            (SPIKE, |_, m, _| m.moves = 2),
+            (SPIKE, |_, m, _| m.spike_to_move_ms = Some(-9_000)),
+            (SPIKE, |_, m, _| m.hourly_end_micros = 1),
+            (SPIKE, |_, m, _| m.left_at_azure = 1),
+            (STORM, |_, _, s| s.evicted = 5),
+            (STORM, |_, _, s| s.within_ms = 91_000),
+            (STORM, |_, _, s| s.notice_to_empty_ms = 30_000),
+            (STORM, |_, _, s| s.largest_gain_bps = 10_000),
+            (STORM, |_, _, s| s.spans_over_limit = 1),
+            (PAYROLL, |_, m, _| m.belgium_others = 1),
+            (PAYROLL, |_, m, _| m.belgium_open = 0),
+            (PAYROLL, |m, _, _| m.fault_to_all_acked_ms = Some(5_000)),
+            (PAYROLL, |m, _, _| m.failed_high_after_ack = 1),
+            (PAYROLL, |m, _, _| m.database = None),
+        ];
+        for (i, (name, change)) in cases.into_iter().enumerate() {
+            assert_eq!((count(name, |_, _, _| ()), count(name, change)), (0, 1), "{i}");
+        }
+    }
+}

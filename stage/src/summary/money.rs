@@ -1,0 +1,82 @@
+//! What money and evictions did in a story.
+
+use super::Run;
+use super::span::StorySpan;
+use crate::clock::ms_between;
+use crate::priced::{BELGIUM, CLASS, POOL};
+use crate::raw::{Served, ServerLine};
+use crate::shape::{Money, Storm};
+use std::collections::BTreeMap;
+
+/// Over so long a load is counted.
+const SPAN_NS: u64 = 5_000_000_000;
+
+impl Run {
+    fn served_in<'a>(&'a self, region: &'a str, from: u64, to: u64) -> impl Iterator<Item = &'a Served> {
+        let there = move |s: &&Served| self.facts.topology.region_of(&s.endpoint).is_some_and(|r| r.name == region);
+        self.served.iter().filter(move |s| (from..to).contains(&s.t_ns)).filter(there)
+    }
+
+    /// None where nothing was ruled.
+    pub(super) fn money(&self, story: &StorySpan) -> Option<Money> {
+        let (mut m, mut moving, (_, end)) = (Money::default(), BTreeMap::new(), story.span());
+        for line in &self.said {
+            let ServerLine::Ruled { t_ns, class, group, hourly_micros, ruling } = line else { continue };
+            let goes = ruling.outcome == "moves";
+            let begins = moving.insert((class, group), goes) != Some(true) && goes;
+            let founded = ruling
+                .evidence
+                .as_ref()
+                .is_some_and(|e| e.has_micros >= e.needs_micros && e.saving_micros > e.cost_micros);
+            m.unfounded_moves += u64::from(begins && !founded);
+            if class == CLASS {
+                m.refusals += u64::from(!goes && ruling.outcome != "best" && ruling.evidence.is_some());
+                m.moves += u64::from(begins);
+                m.spike_to_move_ms =
+                    m.spike_to_move_ms.or(story.spiked.filter(|_| begins).map(|at| ms_between(at, *t_ns)));
+                (m.hourly_peak_micros, m.hourly_end_micros) =
+                    (m.hourly_peak_micros.max(*hourly_micros), *hourly_micros);
+            }
+        }
+        if moving.is_empty() {
+            return None;
+        }
+        m.left_at_azure =
+            self.served_in(POOL, end.saturating_sub(SPAN_NS), end).filter(|s| s.class == "eu").count() as u64;
+        for served in self.served_in(BELGIUM, 0, u64::MAX) {
+            *if served.class == "open" { &mut m.belgium_open } else { &mut m.belgium_others } += 1;
+        }
+        Some(m)
+    }
+
+    /// None where no machine was evicted.
+    pub(super) fn storm(&self, story: &StorySpan) -> Option<Storm> {
+        let (first, last, end) = (*story.noticed.values().min()?, *story.evicted.values().max()?, story.end?);
+        let regions = &self.facts.topology.regions;
+        let pool = regions.iter().find(|r| r.name == POOL)?;
+        let machines = pool.endpoints.len() as u64;
+        let emptied = story.evicted.keys().filter_map(|name| {
+            Some(ms_between(*story.noticed.get(name)?, self.served.iter().rfind(|s| s.endpoint == *name)?.t_ns))
+        });
+        let emptied: Vec<i64> = emptied.collect();
+        let load =
+            |region: &str, until: u64| self.served_in(region, until.saturating_sub(SPAN_NS), until).count() as u64;
+        let gains: Vec<u64> = regions.iter().map(|r| load(&r.name, end).saturating_sub(load(&r.name, first))).collect();
+        // A fifth is left for chance: a few machines get a few hundred requests, by weights that are odds.
+        let spared = machines.saturating_sub(story.noticed.len() as u64);
+        let limit = pool.safe_milli_rps * spared / machines * (SPAN_NS / 1_000_000_000) / 1_000 * 6 / 5;
+        let over = |from: &u64| {
+            self.served_in(POOL, *from, from + SPAN_NS).filter(|s| !story.noticed.contains_key(&s.endpoint)).count()
+                as u64
+                > limit
+        };
+        Some(Storm {
+            machines,
+            evicted: emptied.len() as u64,
+            within_ms: ms_between(first, last),
+            notice_to_empty_ms: emptied.into_iter().max()?,
+            largest_gain_bps: gains.iter().max()? * 10_000 / gains.iter().sum::<u64>().max(1),
+            spans_over_limit: (first..end).step_by(SPAN_NS as usize).filter(over).count() as u64,
+        })
+    }
+}
