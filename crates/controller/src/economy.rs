@@ -15,8 +15,10 @@ use tidegate_domain::{
 use tidegate_kernel::weigh::{self, Problem, Proposal, Scene};
 use tidegate_record::KeptBooks;
 
-/// No notice keeps an endpoint out for longer: by then its machine is gone, and the probes know.
-const NOTICE_MAX: Millis = Millis::HOUR;
+/// No notice and no demand counts for longer: by then the probes and the edges know better.
+const FRESH_MAX: Millis = Millis::HOUR;
+/// Linear programs of one weighing at most: a safety move that comes meanwhile waits for them. More take turns.
+const PROGRAMS_MAX: usize = 1_000;
 
 /// The market as this server knows it, by the indexes of the fleet that stands.
 #[derive(Debug, Clone, Default)]
@@ -45,21 +47,25 @@ pub struct Economy {
 impl Economy {
     fn take(&mut self, fleet: &Fleet, names: &Names, arrived: &Arrived, now: Wall) -> Result<(), Unbelieved> {
         let reading = arrived.reading();
+        let fresh_until = reading.fresh_until.min(now + FRESH_MAX);
         match &reading.fact {
             Fact::Region(..) => weigh::believe(fleet, &mut self.quotes, arrived)?,
             Fact::Eviction { endpoint } => {
                 let meant = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
                 fleet.endpoints.iter().find(meant).ok_or(Unbelieved::Unknown)?;
-                self.notices.insert(endpoint.clone(), reading.fresh_until.min(now + NOTICE_MAX));
+                let until = self.notices.entry(endpoint.clone()).or_insert(now);
+                *until = fresh_until.max(*until);
                 self.weighed.evicted = self.evicted(fleet);
             }
             Fact::Demand { class, group, load } => {
                 let key = names.class(class).zip(names.group(group.as_str())).ok_or(Unbelieved::Unknown)?;
                 // A wrong query would shed everybody. A true flood of that size is measured by the edges too.
-                if u128::from(load.0) > fleet.regions.iter().map(|r| u128::from(r.capacity.0)).sum() {
+                let permitted =
+                    fleet.regions.iter().filter(|r| fleet.classes[key.0.at()].permitted.holds(r.jurisdiction));
+                if u128::from(load.0) > permitted.map(|r| u128::from(r.safe_utilisation.of(r.capacity.0))).sum() {
                     return Err(Unbelieved::Absurd);
                 }
-                self.demand.insert(key, (*load, reading.fresh_until));
+                self.demand.insert(key, (*load, fresh_until));
             }
         }
         Ok(())
@@ -88,14 +94,16 @@ impl Economy {
         let (asked, answers) = &*self.solved;
         let scene = Scene { quotes: &self.quotes, ..scene };
         let said = weigh::weigh(&scene, Arc::make_mut(&mut self.books), answers, tick);
-        let answer = |problem: &Problem| match asked.binary_search_by_key(&problem.of, |p| p.of) {
-            Ok(at) if asked[at] == *problem => {
-                answers.binary_search_by_key(&problem.of, |a| a.of).ok().map(|at| answers[at].clone())
-            }
-            Ok(_) | Err(_) => solve(problem),
-        };
-        let answers = said.problems.iter().filter_map(answer).collect();
-        self.solved = Arc::new((said.problems, answers));
+        let turns = said.problems.len().div_ceil(PROGRAMS_MAX) as u64;
+        let mut solved = (Vec::new(), Vec::new());
+        for (problem, turn) in said.problems.into_iter().zip(self.weighings..) {
+            let same = asked.binary_search_by_key(&problem.of, |p| p.of).is_ok_and(|at| asked[at] == problem);
+            let last = answers.binary_search_by_key(&problem.of, |a| a.of).ok().map(|at| &answers[at]);
+            let anew = !same && turn.is_multiple_of(turns);
+            solved.1.extend(if anew { solve(&problem) } else { last.cloned() });
+            solved.0.extend((same || anew).then_some(problem));
+        }
+        self.solved = Arc::new(solved);
         (self.weighed.rulings, self.weighed.cheapest) = (Arc::new(said.rulings), said.cheapest);
         self.weighings += 1;
     }

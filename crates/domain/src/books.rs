@@ -85,7 +85,7 @@ pub struct Layout {
     pub best: PicoDollars,
     /// Of the sequence that costs `best`.
     pub trail: Trail,
-    /// When it last stood or was proposed.
+    /// When it last stood or was proposed; zero: a ramp only passed through it.
     pub wanted: Millis,
 }
 
@@ -135,7 +135,7 @@ pub struct Account {
     pub group: Option<GroupIx>,
     /// Never empty.
     pub layouts: Vec<Layout>,
-    /// The one that stands, or is being ramped to.
+    /// The one that stands.
     pub at: usize,
     /// Where the plain work function is.
     pub shadow: usize,

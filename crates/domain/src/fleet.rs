@@ -51,6 +51,11 @@ impl Fleet {
     pub fn is_weighed(&self, class: ClassIx) -> bool {
         self.economics.as_ref().is_some_and(|e| e.workload(class).is_some())
     }
+    /// Whether the class holds state, and is to stand in one region.
+    #[must_use]
+    pub fn is_one_site(&self, class: ClassIx) -> bool {
+        self.economics.as_ref().and_then(|e| e.workload(class)).is_some_and(|w| w.one_site)
+    }
     /// The provider of `region`.
     #[must_use]
     pub fn provider_of(&self, region: RegionIx) -> ProviderIx {

@@ -47,8 +47,13 @@ fn is_owed(g: &Ground, work: &Work, d: &Displaced) -> bool {
 
 /// Whether the split lost a share of this region that it has not got back.
 pub(crate) fn is_displaced(g: &Ground, split: usize, region: RegionIx) -> bool {
-    let key = (g.class_of(split), g.group_of(split), region);
-    g.q.state.displaced.binary_search_by_key(&key, |d| (d.class, d.group, d.region)).is_ok()
+    displaced_share(g, split, region).is_some()
+}
+
+/// What it had there.
+pub(crate) fn displaced_share(g: &Ground, split: usize, region: RegionIx) -> Option<Bps> {
+    let (key, all) = ((g.class_of(split), g.group_of(split), region), &g.q.state.displaced);
+    all.binary_search_by_key(&key, |d| (d.class, d.group, d.region)).ok().map(|at| all[at].share)
 }
 
 /// Regions that are Down or drained and carry nothing fill by ramp later, as do those that a drain of one service has

@@ -2,7 +2,6 @@
 //!
 //! Owns the arithmetic of shares, room and shedding. Refuses to decide when or why: the tiers call it.
 
-use crate::failback::is_displaced;
 use crate::pace::comes_back;
 use crate::place::{Case, Ground, Load, Place, Stand};
 use tidegate_domain::{Bps, ClassSplit, Health, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
@@ -106,6 +105,17 @@ impl Ledger {
     pub(crate) fn free(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
         let all = g.limit[region.at()].saturating_sub(self.load[region.at()]);
         all.min(g.service_limit(g.service_of(split), region).saturating_sub(self.service_load(g, split, region)))
+    }
+    /// Puts `want`, the loose part of the split, where all that is loose of its class fits, beside the rest of it if that can be.
+    /// Returns what was placed: all or nothing.
+    pub(crate) fn fill_one(&mut self, g: &Ground, split: usize, want: u16, pass: Pass) -> u16 {
+        let class = || split / g.groups * g.groups..(split / g.groups + 1) * g.groups;
+        let loose: Load = class().map(|s| quantum(g, s) * Load::from(self.loose[s])).sum();
+        let holds = |r: &&RegionIx| receives(g, split, **r, pass) && self.free(g, split, **r) >= loose;
+        let apart = |r: &&RegionIx| class().all(|s| self.get(s, **r) == 0);
+        let Some(region) = g.filling(split, pass.kind).iter().filter(holds).min_by_key(apart) else { return 0 };
+        self.put(g, split, *region, want);
+        want
     }
     /// Spreads up to `want` over the nearest places without a notice of eviction, by the room of each; returns what was placed.
     /// Evictions come in storms: if all fled to the cheapest place, they would fill the pool that is likely to go next.
@@ -429,7 +439,9 @@ fn endpoints_out(g: &Ground, splits: &[ClassSplit]) -> Vec<tidegate_domain::Endp
             let place = g.place_of(e.service, e.region);
             let beside_living = !matches!(place.stand, Stand::Out | Stand::Held | Stand::Empty);
             let answers = g.q.judged.endpoints.get(*i).is_some_and(|h| h.well_since.is_some());
-            let acted = !(g.is_held(e.service) || answers) || out(i);
+            let acted = !(g.is_held(e.service) || answers)
+                || out(i)
+                || (g.safety_on && g.q.view.weighed.is_evicted((*i).into()));
             let worse = g.q.judged.is_left_alone((*i).into()) && (!g.is_held(e.service) || out(i));
             let goes = (is(*i, Health::Down) && acted || worse) && beside_living;
             let untold = is(*i, Health::Unknown) || (is(*i, Health::Down) && place.stand == Stand::Held);
@@ -458,31 +470,13 @@ pub(crate) fn thawed_target(g: &Ground, now: &Ledger) -> Ledger {
     target_for(g, now, Receivers::Thawed)
 }
 
-/// Whether a ruling sets the split's goal. It does not while a share is on its way back that needs no reason of money.
-pub(crate) fn is_ruled(g: &Ground, split: usize) -> bool {
-    let back = |r: &RegionIx| {
-        (g.place(split, *r).restored.is_some() && is_displaced(g, split, *r)) || comes_back(g, split, *r)
-    };
-    g.is_weighed(split) && (g.q.state.displaced.is_empty() || !g.ranked(split).iter().any(back))
-}
-
-/// A ruling is up to a tick old: what it would fill must still be fit to.
-fn is_open(g: &Ground, split: usize, now: &Ledger, goal: &[Weight]) -> bool {
-    let pass = Pass { kind: MoveKind::Economic, capped: true, to: Receivers::Fit };
-    let fit = |r: RegionIx| receives(g, split, r, pass) && g.place(split, r).evicted == 0;
-    goal.iter().all(|w| w.region.at() < g.regions && (w.share.get() <= now.get(split, w.region) || fit(w.region)))
-}
-
 fn target_for(g: &Ground, now: &Ledger, to: Receivers) -> Ledger {
     let stays = |place: &Place| pinned(&Place { frozen: place.frozen && to != Receivers::Thawed, ..*place });
     let mut goal = Ledger::empty(g);
     let open = || g.sequence.iter().copied();
     for split in open() {
-        if g.case[split] == Case::Open && is_ruled(g, split) {
-            match g.ruling(split).filter(|r| r.stay.is_none() && is_open(g, split, now, &r.goal)) {
-                Some(ruling) => ruling.goal.iter().for_each(|w| goal.put(g, split, w.region, w.share.get())),
-                None => g.ranked(split).iter().for_each(|r| goal.put(g, split, *r, now.get(split, *r))),
-            }
+        if g.case[split] == Case::Open && g.is_weighed(split) {
+            crate::ruled::aim(g, split, now, &mut goal);
             continue;
         }
         for region in (0..g.regions).map(RegionIx::from) {
@@ -492,7 +486,7 @@ fn target_for(g: &Ground, now: &Ledger, to: Receivers) -> Ledger {
         }
         goal.loose[split] = 10_000 - goal.row(split).iter().sum::<u16>();
     }
-    for split in open().filter(|s| g.case[*s] == Case::Open && !is_ruled(g, *s)) {
+    for split in open().filter(|s| g.case[*s] == Case::Open && !g.is_weighed(*s)) {
         let pass = |capped| Pass { kind: MoveKind::Economic, capped, to };
         for capped in [true, false] {
             goal.loose[split] -= goal.fill(g, split, goal.loose[split], pass(capped));

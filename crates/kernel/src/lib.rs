@@ -27,6 +27,7 @@ mod pace;
 mod pid;
 mod place;
 mod relocate;
+mod ruled;
 mod safety;
 mod unrest;
 

@@ -6,9 +6,10 @@
 use crate::cycle::Work;
 use crate::failback::is_displaced;
 use crate::follow::follows;
-use crate::ledger::{Ledger, Pass, Receivers, is_ruled, pinned, target, thawed_target};
+use crate::ledger::{Ledger, Pass, Receivers, pinned, target, thawed_target};
 use crate::pid;
 use crate::place::{Case, Ground, Place, Stand};
+use crate::ruled::{coming_back, is_stepping};
 use crate::unrest::Unrest;
 use tidegate_domain::{Millis, Mono, MoveKind, Pid, Ramp, Reason, RegionIx, Stay, Switch, Wall};
 
@@ -217,8 +218,11 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
     }
     let unsure = |r: &RegionIx| g.lawful(split, *r) && g.place(split, *r).stand == Stand::Unsure;
     let frozen = |r: &RegionIx| g.place(split, *r).frozen;
-    let ruled = is_ruled(g, split);
+    let ruled = g.is_weighed(split) && coming_back(g, split, &work.now).is_empty();
     if ruled && gains.is_empty() && !work.has_stepped(split) {
+        if !work.was_moved(split) && g.q.fleet.economics.as_ref().is_some_and(|e| is_stepping(g, split, e.tick)) {
+            work.keep_ramp(g, split, MoveKind::Economic);
+        }
         let refused = g.ruling(split).filter(|r| r.stay.as_ref().is_some_and(|stay| *stay != Stay::Best));
         return work.waits[split].extend(refused.map(|r| Reason::Weighed(Box::new(r.clone()))));
     }
@@ -264,9 +268,10 @@ pub(crate) fn is_ramping(g: &Ground, split: usize, kind: MoveKind) -> bool {
     ramp(g, split, kind).is_some()
 }
 
-fn ramp<'a>(g: &Ground<'a>, split: usize, kind: MoveKind) -> Option<&'a Ramp> {
+pub(crate) fn ramp<'a>(g: &Ground<'a>, split: usize, kind: MoveKind) -> Option<&'a Ramp> {
     let (class, group) = (g.class_of(split), g.group_of(split));
-    g.q.state.ramps.iter().find(|r| (r.class, r.group, r.kind) == (class, group, kind))
+    let all = &g.q.state.ramps;
+    all.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok().map(|at| &all[at]).filter(|r| r.kind == kind)
 }
 
 /// How much of what is `left` the next step moves.

@@ -55,6 +55,8 @@ pub(crate) struct Place {
     pub(crate) answering: u32,
     /// Endpoints there under a notice of eviction: they count as Down, whatever the probes see.
     pub(crate) evicted: u32,
+    /// One of them is not dead yet.
+    pub(crate) lingers: bool,
 }
 
 impl Place {
@@ -69,6 +71,7 @@ impl Place {
         was_out: true,
         answering: 0,
         evicted: 0,
+        lingers: false,
         gray: false,
         frozen: false,
     };
@@ -375,6 +378,7 @@ impl<'a> Ground<'a> {
             place.total += 1;
             if self.q.view.weighed.is_evicted(i.into()) {
                 place.evicted += 1;
+                place.lingers |= judged.health != Health::Down && !fallen[e.region.at()];
                 place.was_out = false;
                 (self.evicting[e.region.at()], self.all_up) = (true, false);
                 continue;
@@ -572,9 +576,12 @@ impl<'a> Ground<'a> {
             let (class, group) = (self.class_of(split), self.group_of(split));
             let lawful = || self.order[group.at()].iter().filter(|r| self.lawful(split, **r));
             let width = lawful().count();
+            // The verdicts know of no notice: beside what is only out of sight, that is all down too.
+            let noticed = |p: &Place| p.stand == Stand::Out && p.evicted > 0;
             let serving = lawful().any(|r| {
                 let place = self.place(split, *r);
-                place.drain.is_none() && !matches!(place.stand, Stand::Out | Stand::Cut)
+                let unsure = place.stand == Stand::Unsure && lawful().any(|r| noticed(self.place(split, *r)));
+                place.drain.is_none() && !matches!(place.stand, Stand::Out | Stand::Cut) && !unsure
             });
             let all_down = (all_down.contains(&class) && !self.is_held(self.service_of(split))) || !serving;
             let waking = if all_down { None } else { self.waking_until(split) };

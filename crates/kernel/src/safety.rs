@@ -5,7 +5,7 @@
 
 use crate::cycle::Work;
 use crate::ledger::{Pass, Receivers, Standing, lay_weights, quantum};
-use crate::place::{Case, Ground, Load, Stand};
+use crate::place::{Case, Ground, Load, Place, Stand};
 use crate::relocate;
 use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
@@ -93,7 +93,9 @@ fn hold_open(g: &Ground, work: &mut Work, split: usize, before_down: Option<&Pla
     let undrained = |r: RegionIx| lawful(r) && g.place(split, r).drain.is_none();
     // INVARIANT: what carries everything and is only out of sight keeps it: the places from before are known to be down
     // (`tests/planner.rs`, `what_is_out_of_sight_keeps_what_it_took_from_the_dead`).
-    let unsure = |w: &Weight| undrained(w.region) && g.place(split, w.region).stand == Stand::Unsure;
+    // So does what has a notice and still serves.
+    let may_live = |p: &Place| p.stand == Stand::Unsure || p.lingers;
+    let unsure = |w: &Weight| undrained(w.region) && may_live(g.place(split, w.region));
     if !standing.is_empty() && standing.iter().all(unsure) {
         return;
     }
@@ -158,7 +160,10 @@ fn refill(g: &Ground, work: &mut Work, split: usize, tail: &mut [usize], noise: 
     let pass = |capped, to| Pass { kind: MoveKind::Safety, capped, to };
     let row: Vec<u16> = work.now.row(split).to_vec();
     let mut left = loose;
-    if acute && g.evicting.iter().zip(work.before.row(split)).any(|(evicting, had)| *evicting && *had > 0) {
+    let flees = |r: &RegionIx| work.before.get(split, *r) > 0 && g.place(split, *r).evicted > 0;
+    if g.q.fleet.is_one_site(g.class_of(split)) {
+        left -= work.now.fill_one(g, split, left, pass(false, Receivers::Settled));
+    } else if acute && g.ranked(split).iter().any(flees) {
         left -= work.now.scatter(g, split, left, pass(true, Receivers::Settled));
     }
     for capped in [true, false] {

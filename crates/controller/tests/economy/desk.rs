@@ -78,6 +78,8 @@ pub(crate) struct Desk {
     pub(crate) available: [bool; 4],
     pub(crate) rtt: [u8; 4],
     pub(crate) dead: Vec<RegionIx>,
+    pub(crate) unseen: Vec<RegionIx>,
+    candidate: Candidate,
     pub(crate) steps: Vec<Step>,
     pub(crate) plans: Vec<Arc<Plan>>,
     /// Of the last decision.
@@ -106,7 +108,7 @@ impl Desk {
             rollout: None,
             trial: None,
             documents: None,
-            candidate,
+            candidate: candidate.clone(),
             version: String::new(),
         };
         let mut desk = Self {
@@ -118,6 +120,8 @@ impl Desk {
             available: [true; 4],
             rtt: [4; 4],
             dead: Vec::new(),
+            unseen: Vec::new(),
+            candidate,
             steps: Vec::new(),
             plans: Vec::new(),
             input: None,
@@ -150,6 +154,25 @@ impl Desk {
     pub(crate) fn ask(&mut self, ask: Ask) {
         self.tell(Input::Ask { ticket: Ticket(self.second), by: "ada".to_owned(), reason: "test".to_owned(), ask });
     }
+    /// The same fleet under another revision.
+    pub(crate) fn reload(&mut self) {
+        let (from, fleet) =
+            (self.fleet.revision, Arc::new(Fleet { revision: Revision([2; 32]), ..(*self.fleet).clone() }));
+        let candidate = Box::new(Candidate { fleet: Arc::clone(&fleet), ..self.candidate.clone() });
+        self.ask(Ask::Reload {
+            candidate,
+            from,
+            removals: Vec::new(),
+            yes_remove: false,
+            accept_gap: true,
+            changes: Vec::new(),
+            first: First::All,
+            dry_run: false,
+        });
+        self.leap(1);
+        assert_eq!(self.model().fleet, fleet);
+        self.fleet = fleet;
+    }
     pub(crate) fn minutes(&mut self, minutes: u64) {
         (0..minutes).for_each(|_| self.leap(60));
     }
@@ -163,8 +186,15 @@ impl Desk {
         }
         let fleet = Arc::clone(&self.fleet);
         for vantage in &fleet.vantages {
-            let sees =
-                |e: &Endpoint| if self.dead.contains(&e.region) { TargetState::Failing } else { TargetState::Ok };
+            let sees = |e: &Endpoint| {
+                if self.dead.contains(&e.region) {
+                    TargetState::Failing
+                } else if self.unseen.contains(&e.region) {
+                    TargetState::Unseen
+                } else {
+                    TargetState::Ok
+                }
+            };
             self.tell(Input::Report(ReportIn {
                 vantage: vantage.name.to_string(),
                 incarnation: 1,

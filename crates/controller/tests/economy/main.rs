@@ -9,7 +9,7 @@ mod support;
 use desk::*;
 use std::sync::Arc;
 use support::*;
-use tidegate_controller::{Ask, Input, Repriced};
+use tidegate_controller::{Ask, Input, RampAsk, Repriced};
 use tidegate_domain::*;
 use tidegate_kernel::why::sentence;
 use tidegate_record::{KeptBooks, decode_kept_books, encode_kept_books};
@@ -139,9 +139,12 @@ fn what_has_one_site_moves_whole_or_not_there() {
     fleet.classes[0].demand.push(Demand { group: GroupIx(1), load: rps(50) });
     fleet.regions[AZURE.at()].capacity = rps(150);
     money(&mut fleet).workloads[0].one_site = true;
-    let desk = after(fleet, SPIKE, 200);
+    let mut desk = after(fleet, SPIKE, 200);
     assert_eq!([desk.shares(0), desk.shares(1)], [[0, 0, 100, 0]; 2]);
     assert_eq!(desk.totals().moving, cents(200));
+    desk.evict(GCP, 0..5);
+    desk.leap(1);
+    assert_eq!([desk.shares(0), desk.shares(1)], [[100, 0, 0, 0]; 2]);
 }
 
 #[test]
@@ -181,14 +184,67 @@ fn a_providers_share_is_kept_again_whatever_it_costs() {
 
 #[test]
 fn a_restore_brings_back_what_a_drain_took() {
-    let (mut desk, place) = (after(fleet(1), CALM, 5), || "aws".to_owned());
+    let (mut desk, place) = (after(fleet(1), SPIKE, 120), || "azure".to_owned());
     desk.ask(Ask::Drain { place: place(), service: None, lasting: None, grace: Millis(0), dry_run: false });
     desk.minutes(6);
-    assert_eq!(desk.shares(0), [0, 100, 0, 0]);
+    assert_eq!(desk.shares(0), [0, 0, 100, 0]);
     desk.ask(Ask::Restore { place: place(), service: None, dry_run: false });
     desk.minutes(6);
-    assert_eq!((desk.shares(0), desk.moves()), ([100, 0, 0, 0], vec![]));
-    assert_eq!(desk.totals().moving, cents(400));
+    assert_eq!((desk.shares(0), desk.moves().len()), ([0, 100, 0, 0], 1));
+    assert_eq!(desk.totals().moving, cents(600));
+}
+
+/// The first third has just left AWS.
+fn in_mid_ramp() -> Desk {
+    let mut desk = after(fleet(1), SPIKE, 60);
+    while desk.steps.is_empty() && desk.second < 10_000 {
+        desk.minutes(1);
+    }
+    assert_eq!(desk.shares(0), [66, 34, 0, 0]);
+    desk
+}
+
+#[test]
+fn a_ramp_outlives_a_reload() {
+    let mut desk = in_mid_ramp();
+    desk.reload();
+    desk.minutes(4);
+    assert_eq!((desk.shares(0), desk.moves().len(), desk.totals().moving), ([0, 100, 0, 0], 1, cents(200)));
+}
+
+#[test]
+fn a_ramp_that_was_held_does_not_go_on_by_old_evidence() {
+    let mut desk = in_mid_ramp();
+    desk.ask(Ask::Ramp(RampAsk::Pause));
+    desk.leap(1);
+    desk.spot = [100, 300, 300, 10];
+    desk.minutes(40);
+    desk.ask(Ask::Ramp(RampAsk::Resume));
+    desk.minutes(5);
+    assert_eq!((desk.shares(0), desk.totals().moving), ([66, 34, 0, 0], cents(68)));
+}
+
+#[test]
+fn a_feed_that_falters_for_minutes_costs_minutes_and_not_all_regret() {
+    let mut desk = after(fleet(1), [300, 100, 300, 10], 70);
+    desk.spot[1] = 0;
+    desk.minutes(8);
+    desk.spot[1] = 100;
+    desk.minutes(60);
+    assert_eq!(desk.moves(), [in_mid_ramp().moves()[0] + 4]);
+}
+
+#[test]
+fn a_notice_drives_nobody_to_the_dead_nor_to_the_unknown() {
+    for (dead, unseen) in [(vec![AWS, GCP], vec![]), (vec![AWS], vec![GCP])] {
+        let mut desk = after(fleet(1), CALM, 5);
+        (desk.dead, desk.unseen) = (dead, unseen);
+        (0..8).for_each(|_| desk.leap(1));
+        desk.evict(AZURE, 0..5);
+        desk.leap(1);
+        let serving = desk.plans.last().unwrap().splits[0].serving;
+        assert_eq!((desk.shares(0), serving), ([0, 100, 0, 0], Serving::Routed { shed: Bps::ZERO }));
+    }
 }
 
 #[test]

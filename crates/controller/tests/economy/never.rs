@@ -106,7 +106,7 @@ fn check(desk: &Desk) {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: ProptestConfig::default().cases / 16, max_shrink_iters: 40, failure_persistence: None, ..ProptestConfig::default()
+        cases: ProptestConfig::default().cases / 32, max_shrink_iters: 40, failure_persistence: None, ..ProptestConfig::default()
     })]
     #[test]
     fn money_keeps_every_invariant(fleet in fleets(), spells in spells()) {

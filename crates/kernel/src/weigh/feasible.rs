@@ -137,7 +137,7 @@ impl Feasible {
             each().map(|(each, share)| each * share).sum::<u64>() <= limit.most.saturating_add(slack)
         };
         self.count.contains(&weights.len())
-            && weights.iter().all(|w| w.share <= self.room[w.region.at()])
+            && weights.iter().all(|w| w.share.saturating_sub(give) <= self.room[w.region.at()])
             && self.limits.iter().all(keeps)
     }
 
@@ -161,7 +161,7 @@ impl Feasible {
     }
 }
 
-/// What a barred region carries it may keep, unless it is too slow.
+/// What a barred region carries it may keep, unless it is far too slow.
 fn room(scales: &Scales, subject: &Subject, region: RegionIx) -> (Bps, Option<Bar>) {
     let (g, w) = (scales.g, subject.costing.workload);
     let has = share(&subject.standing, region);
@@ -176,7 +176,9 @@ fn room(scales: &Scales, subject: &Subject, region: RegionIx) -> (Bps, Option<Ba
         _ if place.evicted > 0 => return (has, Some(Bar::Evicted)),
         _ if scales.fresh_until(region) <= g.q.view.wall => return (has, Some(Bar::Stale)),
         None if counts => return (has, Some(Bar::Unmeasured)),
-        Some(rtt) if w.rtt_max.is_some_and(|most| rtt > most) => return (Bps::ZERO, Some(Bar::Slow(rtt))),
+        // Round trips are measured in powers of two: one step over the limit may be noise, and is no reason to leave.
+        Some(rtt) if w.rtt_max.is_some_and(|most| rtt.0 / 2 > most.0) => return (Bps::ZERO, Some(Bar::Slow(rtt))),
+        Some(rtt) if w.rtt_max.is_some_and(|most| rtt > most) => return (has, Some(Bar::Slow(rtt))),
         Some(_) | None => {}
     }
     let one: Load = subject.splits.iter().map(|s| quantum(g, *s)).sum();

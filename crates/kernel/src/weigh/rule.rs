@@ -25,6 +25,8 @@ const NEVER: PicoDollars = PicoDollars(1 << 120);
 pub(super) struct Task {
     /// It is feasible, or it stands.
     pub(super) open: bool,
+    /// It is not, but was a moment ago and nothing there has failed: its regret stands still and is not forgotten.
+    pub(super) resting: bool,
     /// Of the tick.
     pub(super) cost: PicoDollars,
     /// The part of it that is without spot machines.
@@ -58,8 +60,12 @@ impl Round<'_> {
     /// Books the tick as if nothing moved.
     pub(super) fn book(&self, account: &mut Account) {
         self.hindsight(account);
-        let mut work: Vec<PicoDollars> =
-            account.layouts.iter().zip(self.tasks).map(|(l, t)| served(l.work, t)).collect();
+        let mut work: Vec<PicoDollars> = account
+            .layouts
+            .iter()
+            .zip(self.tasks)
+            .map(|(l, t)| served(l.work, if t.resting { &self.tasks[account.at] } else { t }))
+            .collect();
         let uncapped = work[account.at];
         self.moves.relax(&mut work, padded, |_, _| {});
         account.overflow += uncapped - work[account.at];
@@ -160,9 +166,9 @@ impl Round<'_> {
             }
         };
         let rank = match basis {
-            Basis::Free => has,
+            Basis::Free | Basis::Guard => has,
             Basis::Limits => (here.expected[0] - there.expected[0]).part(HORIZON.0, 4) - cost,
-            Basis::Advice | Basis::Overflow | Basis::Guard => score - enough,
+            Basis::Advice | Basis::Overflow => score - enough,
         };
         let evidence = Evidence { basis, has, needs, regret, cost, saving: PicoDollars::ZERO, horizon: Millis(0) };
         (Choice { to, evidence, stay }, rank)

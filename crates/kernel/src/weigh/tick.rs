@@ -1,20 +1,26 @@
 //! One weighing: every account is booked, asked what pays, and held to the rules that bind economic moves.
 
+use super::account::Arrival;
 use super::feasible::{Bar, Feasible, Proposal, Subject};
 use super::forecast::{self, Outlook, SCALE};
-use super::moves::{Moves, share};
+use super::moves::{Moves, gains, share};
 use super::rule::{Choice, Round, Task};
 use super::{Costing, Scales, Weighing, account, weights};
+use crate::failback::is_displaced;
 use crate::ledger::pinned;
 use crate::pace::{held, is_ramping, paused};
-use crate::place::Case;
+use crate::place::{Case, Stand};
+use crate::ruled::is_stepping;
 use crate::why::sentence;
 use tidegate_domain::{
-    Account, Books, Bps, Millis, MoveKind, PicoDollars, Reason, RegionIx, Ruling, Spent, Stay, Wall, Weight,
+    Account, Basis, Books, Bps, Layout, Millis, MoveKind, PicoDollars, Reason, RegionIx, Ruling, Spent, Stay, Wall,
+    Weight,
 };
 
 /// A ruling outlasts so many ticks: one that is late does not end a ramp.
 const LASTS: u64 = 3;
+/// For so long a layout may lack room or a fresh figure without losing what speaks for it.
+const RESTS: Millis = Millis(900_000);
 /// A million million dollars: whatever absurd demand makes of an hour, sums of forecasts stay within 128 bits.
 const HOURLY_MAX: PicoDollars = PicoDollars(1 << 80);
 
@@ -35,6 +41,8 @@ struct Tick<'a> {
     now: Millis,
     /// In time of prices.
     span: Millis,
+    /// In time of clocks.
+    length: Millis,
     until: Wall,
     outlooks: Vec<Outlook>,
     proposals: &'a [Proposal],
@@ -53,7 +61,8 @@ pub(super) fn run(scales: &mut Scales, books: &mut Books, proposals: &[Proposal]
     let subjects: Vec<Subject> = scales.economics.workloads.iter().flat_map(|w| scales.subjects(w)).collect();
     let said = Weighing { cheapest: cheapest(scales, &subjects), ..Weighing::default() };
     let until = wall + Millis(tick.0.saturating_mul(LASTS));
-    let mut tick = Tick { now: books.clock, span, until, outlooks: forecast::outlooks(books), proposals, said };
+    let mut tick =
+        Tick { now: books.clock, span, length: tick, until, outlooks: forecast::outlooks(books), proposals, said };
     // All that has happened first: its room and its part of a budget are not to be given away.
     let mut places = Vec::with_capacity(subjects.len());
     for subject in &subjects {
@@ -85,9 +94,8 @@ fn ruled<'a>(scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
     scales.g.q.view.weighed.ruling(subject.of.0, scales.g.group_of(subject.splits[0])).filter(|r| r.stay.is_none())
 }
 
-/// The same while its ramp runs: a ramp is one move.
-fn under_way<'a>(scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
-    ruled(scales, subject).filter(|_| subject.splits.iter().any(|s| is_ramping(scales.g, *s, MoveKind::Economic)))
+fn is_passing(scales: &Scales, subject: &Subject) -> bool {
+    subject.splits.iter().any(|s| is_ramping(scales.g, *s, MoveKind::Economic))
 }
 
 fn reserve(scales: &mut Scales, subject: &Subject, goal: &[Weight]) {
@@ -98,56 +106,76 @@ fn reserve(scales: &mut Scales, subject: &Subject, goal: &[Weight]) {
 }
 
 impl Tick<'_> {
+    /// The last ruling while its ramp runs: a ramp is one move. One that was held for long is judged anew.
+    fn under_way<'a>(&self, scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
+        ruled(scales, subject).filter(|_| subject.splits.iter().any(|s| is_stepping(scales.g, *s, self.length)))
+    }
+
     /// Books what has moved since the last tick; returns its cost.
     fn catch_up(&self, scales: &mut Scales, subject: &Subject, account: &mut Account) -> PicoDollars {
-        let goal = under_way(scales, subject).map(|r| &r.goal);
-        if let Some(goal) = goal {
-            reserve(scales, subject, goal);
+        if let Some(ruling) = self.under_way(scales, subject) {
+            reserve(scales, subject, &ruling.goal);
         }
-        let at = account::want(account, &subject.costing, goal.unwrap_or(&subject.standing), self.now);
+        let (g, first) = (scales.g, subject.splits[0]);
+        let to = account::want(account, &subject.costing, &subject.standing, self.now);
+        let lost = |w: Weight| is_displaced(g, first, w.region) || pinned(g.place(first, w.region));
+        let (ruled, passing) = (ruled(scales, subject), is_passing(scales, subject));
+        let fled = ruled.is_none() && gains(&subject.standing, &account.layouts[account.at].weights).any(lost);
         let then = Millis(self.now.0.saturating_sub(self.span.0));
-        account::arrive(account, &subject.costing, at, ruled(scales, subject), then)
+        let cost = account::arrive(account, &subject.costing, Arrival { to, then, ruled, fled, passing });
+        if passing {
+            account.layouts[to].wanted = Millis(0);
+        }
+        account::forget(account, self.now);
+        cost
     }
 
     fn rule(&mut self, scales: &Scales, subject: &Subject, account: &mut Account, spent: &mut Spent) -> Ruling {
         let g = scales.g;
         let feasible = Feasible::of(scales, subject);
-        let rates = rates(scales, subject, &feasible, &account.layouts[account.at].weights);
+        let rates = rates(scales, subject, &feasible);
         for w in &subject.standing {
             spent.running += rates[w.region.at()].billed.share(w.share).over(self.span);
         }
         let (class, group) = (subject.of.0, g.group_of(subject.splits[0]));
         let mut ruling =
             Ruling { class, group, goal: Vec::new(), evidence: None, stay: Some(Stay::Best), until: self.until };
-        let mut used = subject.standing.iter().chain(&account.layouts[account.at].weights).map(|w| w.region);
-        if let Some(stale) = used.find(|r| scales.fresh_until(*r) <= g.q.view.wall) {
+        if let Some(stale) = subject.standing.iter().find(|w| scales.fresh_until(w.region) <= g.q.view.wall) {
             // Nothing is booked: regret from a figure that may be wrong would be evidence later.
-            return Ruling { stay: Some(Stay::Stale(stale)), ..ruling };
+            return Ruling { stay: Some(Stay::Stale(stale.region)), ..ruling };
         }
         self.gather(subject, account, &feasible);
         let margin = g.q.fleet.rules.economic_margin;
-        let open = |k: usize| k == account.at || feasible.admits(&account.layouts[k].weights, Bps::ZERO);
-        let task = |k: usize| if open(k) { self.task(&account.layouts[k].weights, &rates) } else { Task::default() };
-        let tasks: Vec<Task> = (0..account.layouts.len()).map(task).collect();
+        let sound = |w: &Weight| matches!(g.place(subject.splits[0], w.region).stand, Stand::Fit | Stand::Unsure);
+        let task = |(k, l): (usize, &Layout)| match k == account.at || feasible.admits(&l.weights, Bps::ZERO) {
+            true => self.task(&l.weights, &rates),
+            false => {
+                Task { resting: self.now.0 <= l.wanted.0 + RESTS.0 && l.weights.iter().all(sound), ..Task::default() }
+            }
+        };
+        let tasks: Vec<Task> = account.layouts.iter().enumerate().map(task).collect();
         let moves = Moves::of(&subject.costing, &account.layouts);
-        let astray = !feasible.admits(&account.layouts[account.at].weights, margin);
+        let astray = !feasible.admits(&subject.standing, margin);
         let round = Round { tasks: &tasks, moves: &moves, now: self.now, margin, astray };
         round.book(account);
         let less = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
-        let mut goes = false;
-        if let Some(running) = under_way(scales, subject) {
-            let stay = astray.then(|| Stay::Held("where it was going is no longer feasible".to_owned()));
-            ruling = Ruling { stay, until: self.until, ..running.clone() };
+        // Whether a rule, and not the guard's own judgement, keeps it where it is for this tick.
+        let mut bound = true;
+        if let Some(running) = self.under_way(scales, subject).filter(|r| feasible.admits(&r.goal, margin)) {
+            ruling = running.clone();
         } else if let Some(Choice { to, evidence, stay }) = round.choose(account) {
             let stay = stay.or_else(|| refusal(scales, subject, spent, evidence.cost));
             match stay {
-                None => (goes, account.rebate, spent.moves) = (true, less(account.at, to), spent.moves + evidence.cost),
-                Some(Stay::Best | Stay::Evidence | Stay::Regret(_)) => {}
+                None => {
+                    (bound, account.rebate, spent.moves) = (false, less(account.at, to), spent.moves + evidence.cost)
+                }
+                Some(Stay::Best | Stay::Evidence) => bound = evidence.basis == Basis::Free,
+                Some(Stay::Regret(_)) => {}
                 Some(_) => account.totals.forgone += less(account.at, to),
             }
             ruling = Ruling { goal: account.layouts[to].weights.clone(), evidence: Some(evidence), stay, ..ruling };
         }
-        if account.tracking && !goes {
+        if account.tracking && bound {
             account.totals.allowance += less(account.at, account.shadow).max(PicoDollars::ZERO);
         }
         let hourly: u128 = subject.standing.iter().map(|w| u128::from(w.share.of(rates[w.region.at()].carbon))).sum();
@@ -190,10 +218,10 @@ impl Tick<'_> {
 }
 
 /// By region; nothing where the subject neither is nor may be.
-fn rates(scales: &Scales, subject: &Subject, feasible: &Feasible, at: &[Weight]) -> Vec<Rate> {
+fn rates(scales: &Scales, subject: &Subject, feasible: &Feasible) -> Vec<Rate> {
     let one = |region: RegionIx| {
         let barred = matches!(feasible.bars[region.at()], Some(Bar::Closed(_) | Bar::Ring(_)));
-        if barred && share(&subject.standing, region).max(share(at, region)) == Bps::ZERO {
+        if barred && share(&subject.standing, region) == Bps::ZERO {
             return Rate::default();
         }
         let (costing, price) = (&subject.costing, scales.prices[region.at()].as_ref());
@@ -216,7 +244,7 @@ fn rates(scales: &Scales, subject: &Subject, feasible: &Feasible, at: &[Weight])
 fn refusal(scales: &Scales, subject: &Subject, spent: &Spent, cost: PicoDollars) -> Option<Stay> {
     let (g, first) = (scales.g, subject.splits[0]);
     let stood = g.q.state.moved.get(subject.of.0.at()).copied().flatten().map(|at| g.q.now.since(at));
-    if let Some(stood) = stood.filter(|stood| *stood < g.q.fleet.rules.min_residency) {
+    if let Some(stood) = stood.filter(|stood| *stood < g.q.fleet.rules.min_residency && !is_passing(scales, subject)) {
         return Some(Stay::Residency(stood));
     }
     let busy = |s: &usize| {
@@ -226,6 +254,8 @@ fn refusal(scales: &Scales, subject: &Subject, spent: &Spent, cost: PicoDollars)
             || subject.standing.iter().any(|w| pinned(g.place(*s, w.region)))
     };
     let hold = paused(g, MoveKind::Economic).or_else(|| held(g, first)).map(|(reason, _)| reason);
+    // The cycle waits for its own next step.
+    let hold = hold.filter(|reason| !matches!(reason, Reason::ShareCap { .. }));
     if let Some(reason) = hold.or_else(|| subject.splits.iter().any(busy).then_some(Reason::SafetyFirst)) {
         return Some(Stay::Held(sentence(&reason, g.q.fleet)));
     }
