@@ -37,7 +37,7 @@ impl Market {
         let changed = stood != stands && !wish.dry_run;
         let said = match (wish.dry_run, stands) {
             (true, _) => format!("a notice for {names} would be taken"),
-            (false, true) => format!("nothing goes to {names} for {lasting}"),
+            (false, true) => format!("nothing goes to {names} for {lasting} at least"),
             (false, false) => format!("no notice stands for {endpoint}"),
         };
         if changed {
