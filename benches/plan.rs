@@ -10,12 +10,17 @@ mod support;
 use anyhow::{Context, Result};
 use criterion::Criterion;
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use support::{all_well, allow_all, at, dead_providers, large, payroll, provider};
+use support::{all_well, allow_all, at, dead_providers, large, large_and_plain, payroll, provider, rps, view_of};
 use tidegate_config::{DEFAULT_POLICY, example_payroll, load_documents};
-use tidegate_domain::{CycleInput, Fleet, State, View};
+use tidegate_domain::{
+    Books, Bps, CycleInput, Economics, Figure, Fleet, Millis, PicoDollars, Pool, Quote, State, TargetState, View, Wall,
+    Workload,
+};
+use tidegate_kernel::weigh::{Scene, weigh};
 use tidegate_kernel::{authorize, cycle};
 use tidegate_policy::Bundle;
 
@@ -35,13 +40,41 @@ fn plan(input: &CycleInput) -> bool {
     authorize(black_box(input), cycle(black_box(input))).is_ok()
 }
 
+/// One region's price changes, and every service is weighed anew.
+fn one_price(mut fleet: Fleet) -> impl Fn() -> bool {
+    let list_price = PicoDollars::DOLLAR;
+    let pool = |r: usize| Pool {
+        region: r.into(),
+        list_price,
+        spot_share: Bps::ZERO,
+        spare: Bps::ZERO,
+        watts: 100,
+        carbon: None,
+    };
+    fleet.classes.iter_mut().for_each(|class| class.migration_cost = list_price);
+    let workloads = (0..fleet.classes.len()).map(|c| Workload::plain(c.into(), rps(40))).collect();
+    fleet.economics = Some(Economics { pools: (0..30).map(pool).collect(), workloads, ..Economics::default() });
+    let (input, books) = (input(fleet, |fleet| all_well(fleet, at(50))), RefCell::new(Books::default()));
+    move || {
+        let (CycleInput { fleet, mask, state, view, now }, books) = (&input, &mut *books.borrow_mut());
+        let value = list_price.part(97 + books.clock.0 % 7, 100);
+        let quotes =
+            &[Quote { on_demand: Some(Figure { value, at: Wall(0), fresh_until: Wall(1) }), ..Quote::default() }];
+        let said = weigh(&Scene { fleet, mask, state, view, quotes, now: *now }, books, &[], Millis(60_000));
+        said.rulings.iter().filter(|r| r.evidence.is_some()).count() == fleet.classes.len()
+    }
+}
+
 /// A step by its id; true when it went well.
 type Case = (&'static str, Box<dyn Fn() -> bool>);
 
-fn cases() -> Result<Vec<Case>> {
+/// `most`: the services of the largest fleets.
+fn cases(most: usize) -> Result<Vec<Case>> {
     let well = |fleet: &Fleet| all_well(fleet, at(50));
     let aws_dead = |fleet: &Fleet| dead_providers(fleet, at(50), &[provider(fleet, "aws")]);
     let first_dead = |fleet: &Fleet| dead_providers(fleet, at(50), &[tidegate_domain::ProviderIx(0)]);
+    let first_fails =
+        |fleet: &Fleet| view_of(fleet, at(50), |_, e| if e.0 == 0 { TargetState::Failing } else { TargetState::Ok });
     let planned = |input: CycleInput| -> Box<dyn Fn() -> bool> { Box::new(move || plan(&input)) };
     let fleet = load_documents(example_payroll()).map_err(|f| anyhow::anyhow!("the example has faults: {f}"))?.fleet;
     // Compiled anew each time: a bundle keeps its answers, and a reload has none.
@@ -54,6 +87,10 @@ fn cases() -> Result<Vec<Case>> {
         ("payroll.provider_down", planned(input(payroll(), aws_dead))),
         ("services_1000_regions_30", planned(input(large(1_000, 30, 2), well))),
         ("services_1000_regions_30.provider_down", planned(input(large(1_000, 30, 2), first_dead))),
+        ("services_10000_regions_30", planned(input(large_and_plain(most, 30), well))),
+        ("services_10000_regions_30.four_splits", planned(input(large(most, 30, 2), well))),
+        ("services_10000_regions_30.one_verdict", planned(input(large_and_plain(most, 30), first_fails))),
+        ("services_10000_regions_30.one_price", Box::new(one_price(large_and_plain(most, 30)))),
         ("policy_load_payroll", Box::new(policy)),
     ])
 }
@@ -112,9 +149,10 @@ fn rows(ids: &[&str]) -> Result<Vec<Value>> {
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().collect();
-    let cases = cases()?;
     // `cargo test` runs benches without `--bench`: every step once.
-    if !args.iter().any(|a| a == "--bench") {
+    let measures = args.iter().any(|a| a == "--bench");
+    let cases = cases(if measures { 10_000 } else { 100 })?;
+    if !measures {
         for (id, step) in &cases {
             anyhow::ensure!(step(), "{id}: the step failed");
         }

@@ -126,11 +126,12 @@ impl Controller {
         let Some(old) = self.live.clone() else { return };
         let (input, live) = self.cycle_input(&old, &change, now);
         self.keep_edges(&input.view, change.turn.is_some(), now.mono);
-        let output = tidegate_kernel::cycle(&input);
+        // Made again where it is refused, which is rare: a copy would cost every cycle.
+        let cycle = || tidegate_kernel::cycle(&input);
         self.unmark(now);
-        let output = match tidegate_kernel::authorize(&input, output.clone()) {
+        let output = match tidegate_kernel::authorize(&input, cycle()) {
             Ok(authorized) => authorized.into_inner(),
-            Err(refusal) => return self.not_authorised(change, &input, output, refusal.to_string(), now),
+            Err(refusal) => return self.not_authorised(change, &input, cycle(), refusal.to_string(), now),
         };
         // A plan that is not published yet, or that the senses alone have changed, is urgent; a wish or its end is not.
         let unpublished = self.published.is_none();

@@ -24,6 +24,8 @@ pub(crate) struct Senses {
     findings: BTreeSet<(String, &'static str)>,
     /// A term was taken: what stands is told anew, so that the journal has it whatever was lost between two drivers.
     pub(crate) anew: bool,
+    /// The verdicts are by the indexes of the fleet before.
+    turned: bool,
 }
 
 impl Senses {
@@ -40,7 +42,7 @@ impl Senses {
         let there = by_name(new);
         let moved =
             by_name(old).into_iter().filter_map(|(name, was)| Some((*there.get(&name)?, *self.told.get(&was)?)));
-        self.told = moved.collect();
+        (self.told, self.turned) = (moved.collect(), true);
         let lives = |(a, h): (&Accused, &Health)| matches!(h, Health::Healthy | Health::Degraded).then_some(*a);
         self.lived = self.told.iter().filter_map(lives).collect();
     }
@@ -72,7 +74,14 @@ impl Controller {
         // The first decision that is made with this verdict known: the one that has just been kept, or the next.
         let decision = self.decision_id + 1 + u64::from(self.pending.as_ref().is_some_and(|p| p.decision.is_some()));
         let found = tidegate_kernel::why::findings(&state, &live.fleet);
-        for verdict in &verdicts {
+        let last = if std::mem::take(&mut self.senses.turned) || self.senses.anew {
+            Arc::default()
+        } else {
+            Arc::clone(&self.senses.verdicts)
+        };
+        let same =
+            |at: usize, v: &Verdict| last.get(at).is_some_and(|l| (l.accused, l.health) == (v.accused, v.health));
+        for (_, verdict) in verdicts.iter().enumerate().filter(|(at, v)| !same(*at, v)) {
             let from = self.senses.told.insert(verdict.accused, verdict.health).unwrap_or(Health::Unknown);
             let changed = from != verdict.health;
             if changed {

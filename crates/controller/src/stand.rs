@@ -121,6 +121,8 @@ fn joined(sensed: State, committed: CommittedPlan, then: Option<&Fleet>, fleet: 
 
 /// Whether a class has the same splits in both plans.
 fn same_shares(a: &Plan, b: &Plan, class: ClassIx) -> bool {
-    let of = |plan: &Plan| plan.splits.iter().filter(|s| s.class == class).cloned().collect::<Vec<_>>();
-    a.fleet == b.fleet && of(a) == of(b)
+    let of = |plan: &Plan| {
+        plan.splits.partition_point(|s| s.class < class)..plan.splits.partition_point(|s| s.class <= class)
+    };
+    a.fleet == b.fleet && a.splits[of(a)] == b.splits[of(b)]
 }

@@ -59,6 +59,10 @@ impl Economics {
     /// What a class consumes; none: it is not weighed.
     #[must_use]
     pub fn workload(&self, class: ClassIx) -> Option<&Workload> {
+        // Where every class is weighed there is nothing to search.
+        if let Some(workload) = self.workloads.get(class.at()).filter(|w| w.class == class) {
+            return Some(workload);
+        }
         self.workloads.binary_search_by_key(&class, |w| w.class).ok().map(|at| &self.workloads[at])
     }
     /// What a service may spend.

@@ -48,6 +48,7 @@ impl Fleet {
     }
     /// Whether the full cost decides where the class goes.
     #[must_use]
+    #[inline]
     pub fn is_weighed(&self, class: ClassIx) -> bool {
         self.economics.as_ref().is_some_and(|e| e.workload(class).is_some())
     }
@@ -58,6 +59,7 @@ impl Fleet {
     }
     /// The provider of `region`.
     #[must_use]
+    #[inline]
     pub fn provider_of(&self, region: RegionIx) -> ProviderIx {
         self.regions[region.at()].provider
     }

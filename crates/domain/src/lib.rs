@@ -49,7 +49,7 @@ pub use observation::{
 };
 pub use obstacle::{Obstacle, Refusal};
 pub use plan::{ClassSplit, Plan, Serving, Weight};
-pub use report::{Alarm, Disposition, Move, Reason, RegionReport, Report, SplitReport};
+pub use report::{Alarm, Disposition, Move, Reason, Reasons, RegionReport, Report, SplitReport};
 pub use rollout::RolloutStage;
 pub use state::{CycleInput, CycleOutput, Displaced, EndpointHealth, Pid, Ramp, RampPhase, State, WeightSnapshot};
 pub use time::{Millis, Mono, Wall};

@@ -44,6 +44,7 @@ pub struct ClassSplit {
 impl ClassSplit {
     /// The share of `region`, zero where it has none.
     #[must_use]
+    #[inline]
     pub fn share(&self, region: RegionIx) -> Bps {
         self.weights.iter().find(|w| w.region == region).map_or(Bps::ZERO, |w| w.share)
     }
@@ -62,7 +63,13 @@ pub struct Plan {
 impl Plan {
     /// The split of `class` for `group`.
     #[must_use]
+    #[inline]
     pub fn split(&self, class: ClassIx, group: GroupIx) -> Option<&ClassSplit> {
+        // A whole plan has every pair, so its place is known; one that was carried to another fleet may have gaps.
+        let at = class.at() * (self.splits.last()?.group.at() + 1) + group.at();
+        if let Some(split) = self.splits.get(at).filter(|s| (s.class, s.group) == (class, group)) {
+            return Some(split);
+        }
         self.splits.binary_search_by(|s| (s.class, s.group).cmp(&(class, group))).ok().map(|i| &self.splits[i])
     }
 }

@@ -173,7 +173,38 @@ pub struct RegionReport {
     /// Whether it carries.
     pub disposition: Disposition,
     /// Why, the deciding reason first.
-    pub reasons: Vec<Reason>,
+    pub reasons: Reasons,
+}
+
+/// A list of reasons that needs no allocation for one: a large report has a million such lists.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reasons(Kept);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Kept {
+    One(Reason),
+    Other(Vec<Reason>),
+}
+
+impl From<Reason> for Reasons {
+    #[inline]
+    fn from(reason: Reason) -> Self {
+        Self(Kept::One(reason))
+    }
+}
+impl From<Vec<Reason>> for Reasons {
+    fn from(all: Vec<Reason>) -> Self {
+        Self(<[Reason; 1]>::try_from(all).map_or_else(Kept::Other, |[one]| Kept::One(one)))
+    }
+}
+impl std::ops::Deref for Reasons {
+    type Target = [Reason];
+    fn deref(&self) -> &[Reason] {
+        match &self.0 {
+            Kept::One(one) => std::slice::from_ref(one),
+            Kept::Other(all) => all,
+        }
+    }
 }
 
 /// Whether a region carries a class.

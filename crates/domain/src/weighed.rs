@@ -75,6 +75,7 @@ pub struct Terms([PicoDollars; Term::ALL.len()]);
 impl Terms {
     /// All together.
     #[must_use]
+    #[inline]
     pub fn total(&self) -> PicoDollars {
         self.0.iter().copied().sum()
     }
@@ -186,6 +187,7 @@ impl Weighed {
     }
     /// Whether the endpoint is under a notice.
     #[must_use]
+    #[inline]
     pub fn is_evicted(&self, endpoint: EndpointIx) -> bool {
         self.evicted.binary_search(&endpoint).is_ok()
     }

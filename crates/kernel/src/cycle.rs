@@ -6,11 +6,12 @@
 use crate::explain;
 use crate::failback;
 use crate::follow;
-use crate::health::{self, Judgement};
+use crate::health;
 use crate::ledger::{self, Ledger};
 use crate::pace;
 use crate::place::{Case, Ground, Question};
 use crate::safety;
+use std::collections::BTreeMap;
 use tidegate_domain::{
     CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, Pid, Ramp, RampPhase, Reason, State, WeightSnapshot,
 };
@@ -36,7 +37,8 @@ pub(crate) struct Work {
     pub(crate) goal: Option<Ledger>,
     /// The step of this cycle, by split.
     steps: Vec<Option<MoveKind>>,
-    ramps: Vec<Ramp>,
+    /// By split.
+    ramps: BTreeMap<usize, Ramp>,
     wake: Option<Mono>,
     clock: Mono,
 }
@@ -55,7 +57,7 @@ impl Work {
             pending: vec![false; g.regions],
             goal: None,
             steps: vec![None; n],
-            ramps: Vec::new(),
+            ramps: BTreeMap::new(),
             wake: None,
             clock: g.q.now,
         }
@@ -104,21 +106,20 @@ impl Work {
         self.steps[split] = Some(kind);
         let (class, group) = (g.class_of(split), g.group_of(split));
         // it may have waited at first in this very cycle
-        self.ramps.retain(|r| (r.class, r.group) != (class, group));
+        self.ramps.remove(&split);
         if let Some(pid) = more {
-            let running = g.q.state.ramps.iter().find(|r| r.class == class && r.group == group && r.kind == kind);
+            let running = pace::ramp(g, split, kind);
             let started = running.map_or(g.q.now, |r| r.started);
-            self.ramps.push(Ramp { class, group, kind, started, stepped: g.q.now, phase: RampPhase::Settling, pid });
+            self.ramps
+                .insert(split, Ramp { class, group, kind, started, stepped: g.q.now, phase: RampPhase::Settling, pid });
         }
     }
     /// A ramp of this kind, if one runs, only waits and goes on: it is one move, however long something holds it.
     pub(crate) fn keep_ramp(&mut self, g: &Ground, split: usize, kind: MoveKind) {
-        let (class, group) = (g.class_of(split), g.group_of(split));
         let paused = g.q.view.intents.ramps_paused;
         let phase = if paused { RampPhase::Held } else { RampPhase::Settling };
-        let running = g.q.state.ramps.iter().find(|r| (r.class, r.group, r.kind) == (class, group, kind));
-        if !self.ramps.iter().any(|r| r.class == class && r.group == group) {
-            self.ramps.extend(running.map(|r| Ramp { phase, ..*r }));
+        if let Some(running) = pace::ramp(g, split, kind) {
+            self.ramps.entry(split).or_insert(Ramp { phase, ..*running });
         }
     }
     /// The kind of this cycle's change of a split.
@@ -132,10 +133,11 @@ impl Work {
 pub fn cycle(input: &CycleInput) -> CycleOutput {
     let CycleInput { fleet, mask, state, view, now } = input;
     let judged = health::judge(fleet, mask, view, state, *now);
-    decide(Question { fleet, mask, state, view, judged: &judged, now: *now })
+    let output = decide(Question { fleet, mask, state, view, judged: &judged, now: *now });
+    CycleOutput { verdicts: judged.verdicts, ..output }
 }
 
-/// The cycle behind the verdicts.
+/// The cycle behind the verdicts, which it does not copy into its output.
 pub(crate) fn decide(q: Question) -> CycleOutput {
     let output = plan_once(q);
     let over = q.state.returning.iter().any(|r| output.state.returning.binary_search(r).is_err());
@@ -172,47 +174,31 @@ fn plan_once(q: Question) -> CycleOutput {
     work.wake_at(ground.next_entry());
     work.wake_at(q.judged.wake);
     let (moved, forced) = last_moves(&q, &report.moves);
-    let Judgement {
-        endpoints,
-        regions,
-        providers,
-        recent_downs,
-        verdicts,
-        cut_off,
-        paths,
-        blamed,
-        outliers,
-        apis,
-        partition,
-        followed,
-        ..
-    } = q.judged.clone();
-    work.ramps.sort_by_key(|r| (r.class, r.group));
     let (returning, displaced) = (failback::returning(&ground, &work), failback::displaced(&ground, &work));
     let state = State {
-        endpoints,
-        regions,
-        providers,
-        recent_downs,
+        endpoints: q.judged.endpoints.clone(),
+        regions: q.judged.regions.clone(),
+        providers: q.judged.providers.clone(),
+        recent_downs: q.judged.recent_downs.clone(),
         plan: Some(plan),
         before_downs,
-        ramps: std::mem::take(&mut work.ramps),
+        ramps: work.ramps.values().copied().collect(),
         moved,
         forced,
         returning,
         displaced,
-        cut_off,
-        paths,
-        blamed,
-        outliers,
-        apis,
-        partition,
+        cut_off: q.judged.cut_off.clone(),
+        paths: q.judged.paths.clone(),
+        blamed: q.judged.blamed.clone(),
+        outliers: q.judged.outliers.clone(),
+        apis: q.judged.apis.clone(),
+        partition: q.judged.partition.clone(),
         suspected_paths: q.judged.suspected_paths.clone(),
         unheard: q.judged.unheard.clone(),
         received: follow::received(&ground, &work),
-        followed,
+        followed: q.judged.followed.clone(),
     };
-    CycleOutput { state, verdicts, report, wake: work.wake }
+    CycleOutput { state, verdicts: Vec::new(), report, wake: work.wake }
 }
 
 /// The paced tiers. Who found only places that would not do may leave for one that needs no ramp by now, as the same view again

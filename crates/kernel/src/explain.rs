@@ -6,26 +6,20 @@ use crate::ledger::quantum;
 use crate::place::{Case, Ground, Stand};
 use tidegate_domain::{
     Accused, Alarm, Blame, Bps, ClassSplit, Disposition, EndpointIx, Health, MilliRps, Mono, Move, MoveKind,
-    PathFailure, PathFrom, Plan, Reason, RegionIx, RegionReport, Report, ServiceIx, Serving, SplitReport, Verdict,
-    VoteKind,
+    PathFailure, PathFrom, Plan, Reason, Reasons, RegionIx, RegionReport, Report, ServiceIx, Serving, SplitReport,
+    Verdict, VoteKind,
 };
 
 /// Explains a plan.
 pub(crate) fn report(g: &Ground, work: &Work, plan: &Plan) -> Report {
-    let coming_up = coming_up(g);
+    let coming_up = if g.all_up { Vec::new() } else { coming_up(g) };
     let mut splits = Vec::with_capacity(plan.splits.len());
     let mut moves = Vec::new();
     for (split, after) in plan.splits.iter().enumerate() {
         let far = after.weights.iter().map(|w| g.ring(after.group, w.region)).max().unwrap_or(0);
-        let mut shares = vec![Bps::ZERO; g.regions];
-        for w in &after.weights {
-            shares[w.region.at()] = w.share;
-        }
-        let regions = (0..g.regions)
-            .map(RegionIx::from)
-            .filter(|r| g.place(split, *r).stand != Stand::Empty)
-            .map(|r| region_report(g, work, split, r, shares[r.at()], far, &coming_up))
-            .collect();
+        let places = || (0..g.regions).map(RegionIx::from).filter(|r| g.place(split, *r).stand != Stand::Empty);
+        let mut regions = Vec::with_capacity(places().count());
+        regions.extend(places().map(|r| region_report(g, work, split, r, after.share(r), far, &coming_up)));
         splits.push(SplitReport { class: after.class, group: after.group, regions, waits: waits(g, work, split) });
         moves.extend(moved(g, work, split, after));
     }
@@ -35,11 +29,11 @@ pub(crate) fn report(g: &Ground, work: &Work, plan: &Plan) -> Report {
 fn waits(g: &Ground, work: &Work, split: usize) -> Vec<Reason> {
     let mut waits = work.waits[split].clone();
     let out = |r: usize| g.place(split, RegionIx::from(r)).stand == Stand::Held && work.now.row(split)[r] > 0;
-    if (0..g.regions).any(out) {
+    if !g.all_up && (0..g.regions).any(out) {
         waits.insert(0, held_by(g, split));
     }
     if g.case[split] == Case::WrongJurisdiction {
-        let jurisdiction = g.q.fleet.groups[split % g.groups].jurisdiction;
+        let jurisdiction = g.q.fleet.groups[g.group_of(split).at()].jurisdiction;
         waits.push(Reason::NotPermitted { jurisdiction });
     }
     waits
@@ -67,6 +61,7 @@ fn coming_up(g: &Ground) -> Vec<Option<Mono>> {
     up
 }
 
+#[inline]
 fn region_report(
     g: &Ground,
     work: &Work,
@@ -76,29 +71,26 @@ fn region_report(
     far: u16,
     coming_up: &[Option<Mono>],
 ) -> RegionReport {
-    let mut reasons = match closed(g, split, region) {
-        Some(reason) => vec![reason],
-        None if share > Bps::ZERO => carries(g, split, region),
-        None => vec![idle(g, work, split, region, far)],
+    let (disposition, mut reasons): (_, Reasons) = match (closed(g, split, region), share) {
+        (Some(reason), Bps::ZERO) => (Disposition::Excluded, reason.into()),
+        (Some(reason), _) => (Disposition::Carries(share), reason.into()),
+        (None, Bps::ZERO) => (Disposition::Idle, idle(g, work, split, region, far).into()),
+        (None, _) => (Disposition::Carries(share), carries(g, split, region).into()),
     };
-    let place = g.place(split, region);
-    if place.stand == Stand::Out {
-        let up = coming_up[g.service_of(split).at() * g.regions + region.at()];
-        reasons.extend(up.filter(|u| *u > g.q.now).map(|u| Reason::ComingUp { left: u.since(g.q.now) }));
+    if g.place(split, region).stand == Stand::Out
+        && let Some(up) = coming_up[g.service_of(split).at() * g.regions + region.at()].filter(|u| *u > g.q.now)
+    {
+        reasons = [&*reasons, &[Reason::ComingUp { left: up.since(g.q.now) }]].concat().into();
     }
-    let disposition = match share {
-        Bps::ZERO if closed(g, split, region).is_some() => Disposition::Excluded,
-        Bps::ZERO => Disposition::Idle,
-        share => Disposition::Carries(share),
-    };
     RegionReport { region, disposition, reasons }
 }
 
 /// Why the class can never be there, as things are configured and judged by policy.
+#[inline]
 fn closed(g: &Ground, split: usize, region: RegionIx) -> Option<Reason> {
     let f = g.q.fleet;
     if g.case[split] == Case::WrongJurisdiction {
-        return Some(Reason::NotPermitted { jurisdiction: f.groups[split % g.groups].jurisdiction });
+        return Some(Reason::NotPermitted { jurisdiction: f.groups[g.group_of(split).at()].jurisdiction });
     }
     let jurisdiction = f.regions[region.at()].jurisdiction;
     if !g.configured(split, region) {
@@ -139,6 +131,7 @@ fn carries(g: &Ground, split: usize, region: RegionIx) -> Vec<Reason> {
 }
 
 /// What keeps every move from a place that is lawful.
+#[inline]
 fn shut(g: &Ground, split: usize, region: RegionIx) -> Option<Reason> {
     let place = g.place(split, region);
     match place.stand {
@@ -169,7 +162,7 @@ pub(crate) fn full(g: &Ground, split: usize, region: RegionIx) -> Reason {
 /// Why a region that could carry does not.
 fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, far: u16) -> Reason {
     let place = g.place(split, region);
-    let class = &g.q.fleet.classes[split / g.groups];
+    let class = &g.q.fleet.classes[g.class_of(split).at()];
     if let Some(reason) = shut(g, split, region) {
         return reason;
     }
@@ -191,7 +184,7 @@ fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, far: u16) -> Re
         return Reason::FartherRing { ring };
     }
     let max = class.provider_share_max;
-    if work.now.provider_share(g, split, region) >= max.get() {
+    if max < Bps::FULL && work.now.provider_share(g, split, region) >= max.get() {
         return Reason::ProviderShare { max };
     }
     if ring > 0

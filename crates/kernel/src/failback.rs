@@ -60,6 +60,9 @@ pub(crate) fn displaced_share(g: &Ground, split: usize, region: RegionIx) -> Opt
 /// emptied of it; those that a ramp has filled do so no longer.
 pub(crate) fn returning(g: &Ground, work: &Work) -> Vec<RegionIx> {
     let f = g.q.fleet;
+    if !g.any_away && g.q.state.returning.is_empty() {
+        return Vec::new();
+    }
     let mut carried = vec![false; g.regions];
     // a split that is still being refused something goes on filling its returning places step by step
     let mut filling = vec![false; g.regions];

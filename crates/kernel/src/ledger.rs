@@ -66,9 +66,11 @@ impl Ledger {
             service_load: vec![0; services * g.regions],
         }
     }
+    #[inline]
     pub(crate) fn get(&self, split: usize, region: RegionIx) -> u16 {
         self.bps[split * self.regions + region.at()]
     }
+    #[inline]
     pub(crate) fn row(&self, split: usize) -> &[u16] {
         &self.bps[split * self.regions..(split + 1) * self.regions]
     }
@@ -93,6 +95,7 @@ impl Ledger {
         taken
     }
     /// How many basis points of the split's demand still fit there, up to `want`.
+    #[inline]
     pub(crate) fn room(&self, g: &Ground, split: usize, region: RegionIx, want: u16) -> u16 {
         let one = quantum(g, split);
         if one == 0 {
@@ -102,6 +105,7 @@ impl Ledger {
         if room >= one * Load::from(want) { want } else { (room / one) as u16 }
     }
     /// What the split's service may still put there.
+    #[inline]
     pub(crate) fn free(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
         let all = g.limit[region.at()].saturating_sub(self.load[region.at()]);
         all.min(g.service_limit(g.service_of(split), region).saturating_sub(self.service_load(g, split, region)))
@@ -109,7 +113,7 @@ impl Ledger {
     /// Puts `want`, the loose part of the split, where all that is loose of its class fits, beside the rest of it if that can be.
     /// Returns what was placed: all or nothing.
     pub(crate) fn fill_one(&mut self, g: &Ground, split: usize, want: u16, pass: Pass) -> u16 {
-        let class = || split / g.groups * g.groups..(split / g.groups + 1) * g.groups;
+        let class = || g.class_of(split).at() * g.groups..(g.class_of(split).at() + 1) * g.groups;
         let loose: Load = class().map(|s| quantum(g, s) * Load::from(self.loose[s])).sum();
         let holds = |r: &&RegionIx| receives(g, split, **r, pass) && self.free(g, split, **r) >= loose;
         let apart = |r: &&RegionIx| class().all(|s| self.get(s, **r) == 0);
@@ -120,7 +124,7 @@ impl Ledger {
     /// Spreads up to `want` over the nearest places without a notice of eviction, by the room of each; returns what was placed.
     /// Evictions come in storms: if all fled to the cheapest place, they would fill the pool that is likely to go next.
     pub(crate) fn scatter(&mut self, g: &Ground, split: usize, want: u16, pass: Pass) -> u16 {
-        let max = g.q.fleet.classes[split / g.groups].provider_share_max.get();
+        let max = g.q.fleet.classes[g.class_of(split).at()].provider_share_max.get();
         let may = |now: &Self, r: RegionIx| now.room(g, split, r, max.saturating_sub(now.provider_share(g, split, r)));
         let open = || g.ranked(split).iter().copied().filter(|r| receives(g, split, *r, pass) && may(self, *r) > 0);
         let ring = |r: RegionIx| g.ring(g.group_of(split), r);
@@ -149,7 +153,7 @@ impl Ledger {
             return 0;
         }
         let fleet = g.q.fleet;
-        let max = fleet.classes[split / g.groups].provider_share_max.get();
+        let max = fleet.classes[g.class_of(split).at()].provider_share_max.get();
         let mut left = want;
         for region in g.filling(split, pass.kind) {
             if left == 0 {
@@ -239,6 +243,7 @@ impl Ledger {
 }
 
 /// Load of one basis point of the split's demand.
+#[inline]
 pub(crate) fn quantum(g: &Ground, split: usize) -> Load {
     Load::from(g.demand[split]) * 10_000
 }
@@ -257,6 +262,7 @@ fn is_frozen(place: &Place, pass: Pass) -> bool {
 }
 
 /// Whether a pass may fill the region.
+#[inline]
 pub(crate) fn receives(g: &Ground, split: usize, region: RegionIx, pass: Pass) -> bool {
     let place = g.place(split, region);
     let goal = matches!(pass.to, Receivers::Goal | Receivers::Thawed);

@@ -88,12 +88,12 @@ pub fn check(input: &CycleInput, output: &CycleOutput) -> Vec<Fault> {
 /// Endpoints of one service in one region.
 #[derive(Debug, Clone, Copy, Default)]
 struct Site {
-    total: u64,
-    down: u64,
-    unknown: u64,
-    healthy: u64,
+    total: u32,
+    down: u32,
+    unknown: u32,
+    healthy: u32,
     /// Down, but seen well again.
-    answering: u64,
+    answering: u32,
 }
 
 struct Lint<'a> {
@@ -180,10 +180,10 @@ impl<'a> Lint<'a> {
             site.total += 1;
             let left = own == Health::Degraded && self.plan.endpoints_out.binary_search(&i.into()).is_ok();
             let down = wide || own == Health::Down;
-            site.down += u64::from(down || left);
-            site.answering += u64::from(down && !evicted && s.endpoints.get(i).is_some_and(|h| h.well_since.is_some()));
-            site.unknown += u64::from(!wide && own == Health::Unknown);
-            site.healthy += u64::from(!wide && own == Health::Healthy);
+            site.down += u32::from(down || left);
+            site.answering += u32::from(down && !evicted && s.endpoints.get(i).is_some_and(|h| h.well_since.is_some()));
+            site.unknown += u32::from(!wide && own == Health::Unknown);
+            site.healthy += u32::from(!wide && own == Health::Healthy);
         }
     }
 
@@ -415,7 +415,7 @@ impl<'a> Lint<'a> {
                 (o.service, o.region) == (endpoint.service, endpoint.region)
             };
             let out = self.plan.endpoints_out.iter().filter(|o| o.at() < self.fleet.endpoints.len()).filter(sibling);
-            if !caused || out.count() as u64 >= site.total {
+            if !caused || out.count() >= site.total as usize {
                 self.blame(Rule::Endpoints, None, Some(endpoint.region), "an endpoint is left out without cause");
             }
         }

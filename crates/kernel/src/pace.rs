@@ -57,7 +57,12 @@ pub(crate) fn drained(g: &Ground, now: &Ledger, split: usize) -> u16 {
 
 /// What the split has on such places.
 fn on(g: &Ground, now: &Ledger, split: usize, such: impl Fn(&Place) -> bool) -> u16 {
-    (0..g.regions).filter(|r| such(g.place(split, RegionIx::from(*r)))).map(|r| now.row(split)[r]).sum()
+    now.row(split)
+        .iter()
+        .enumerate()
+        .filter(|(r, b)| **b > 0 && such(g.place(split, (*r).into())))
+        .map(|(_, b)| b)
+        .sum()
 }
 
 /// The freeze window that is open, and when it ends.
@@ -226,7 +231,11 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
         let refused = g.ruling(split).filter(|r| r.stay.as_ref().is_some_and(|stay| *stay != Stay::Best));
         return work.waits[split].extend(refused.map(|r| Reason::Weighed(Box::new(r.clone()))));
     }
-    if gains.is_empty() && !work.was_moved(split) && g.ranked(split).iter().any(|r| unsure(r) || frozen(r)) {
+    if g.any_away
+        && gains.is_empty()
+        && !work.was_moved(split)
+        && g.ranked(split).iter().any(|r| unsure(r) || frozen(r))
+    {
         // its goal is not known, as in the first moments after a restart, or may not be sought: that ends no ramp
         work.keep_ramp(g, split, MoveKind::Economic);
         work.keep_ramp(g, split, MoveKind::Voluntary);
@@ -306,7 +315,7 @@ fn step(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, kind: MoveKind
     }
     let mut owed = placed;
     // The goal keeps to each provider's part of the class. So does the way there: what one would get beyond it leaves its other places.
-    let max = g.q.fleet.classes[split / g.groups].provider_share_max.get();
+    let max = g.q.fleet.classes[g.class_of(split).at()].provider_share_max.get();
     for beyond in [true, false] {
         for region in g.ranked(split).iter().rev() {
             let most = if beyond { work.now.provider_share(g, split, *region).saturating_sub(max) } else { owed };
@@ -374,7 +383,7 @@ fn economic_gate(
     if !g.is_weighed(split) && !worth(g, split, row, want) && !gains.iter().any(owed) {
         return Some((Reason::NotWorthIt { margin: rules.economic_margin }, None));
     }
-    let moved = g.q.state.moved.get(split / g.groups).copied().flatten()?;
+    let moved = g.q.state.moved.get(g.class_of(split).at()).copied().flatten()?;
     let free = moved + rules.min_residency;
     (free > g.q.now).then(|| (Reason::MinResidency { left: free.since(g.q.now) }, Some(free)))
 }
@@ -384,7 +393,7 @@ fn economic_gate(
 fn worth(g: &Ground, split: usize, row: &[u16], want: &[u16]) -> bool {
     let margin = i128::from(g.q.fleet.rules.economic_margin.get());
     let f = g.q.fleet;
-    let max = f.classes[split / g.groups].provider_share_max.get();
+    let max = f.classes[g.class_of(split).at()].provider_share_max.get();
     let excess = |row: &[u16]| {
         let mut by = vec![0_u16; f.providers.len()];
         for (r, b) in row.iter().enumerate() {

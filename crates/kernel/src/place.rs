@@ -120,6 +120,8 @@ pub(crate) struct Ground<'a> {
     pub(crate) groups: usize,
     /// Service × region.
     places: Vec<Place>,
+    /// By split: looked up, because that is done some millions of times in a cycle.
+    whose: Vec<(ClassIx, GroupIx, ServiceIx)>,
     /// Class × region.
     leave: Vec<u8>,
     /// Split × region: alive, but not reached from the group's side. Empty where no path fails.
@@ -182,6 +184,9 @@ impl<'a> Ground<'a> {
             regions,
             groups,
             places: Vec::new(),
+            whose: (f.classes.iter().enumerate())
+                .flat_map(|(c, class)| (0..groups).map(move |group| (c.into(), group.into(), class.service)))
+                .collect(),
             leave: leave(f, q.mask),
             cut: Vec::new(),
             cut_places: Vec::new(),
@@ -221,39 +226,47 @@ impl<'a> Ground<'a> {
     pub(crate) fn splits(&self) -> usize {
         self.case.len()
     }
+    #[inline]
     pub(crate) fn class_of(&self, split: usize) -> ClassIx {
-        ClassIx::from(split / self.groups)
+        self.whose[split].0
     }
+    #[inline]
     pub(crate) fn group_of(&self, split: usize) -> GroupIx {
-        GroupIx::from(split % self.groups)
+        self.whose[split].1
     }
+    #[inline]
     pub(crate) fn service_of(&self, split: usize) -> ServiceIx {
-        self.q.fleet.classes[split / self.groups].service
+        self.whose[split].2
     }
     pub(crate) fn priority(&self, split: usize) -> u8 {
-        self.q.fleet.classes[split / self.groups].priority
+        self.q.fleet.classes[self.class_of(split).at()].priority
     }
+    #[inline]
     pub(crate) fn place(&self, split: usize, region: RegionIx) -> &Place {
         let at = self.service_of(split).at() * self.regions + region.at();
         if self.is_cut(split, region) { &self.cut_places[at] } else { &self.places[at] }
     }
     /// Alive, but not reached from where the split's clients are.
+    #[inline]
     pub(crate) fn is_cut(&self, split: usize, region: RegionIx) -> bool {
         self.cut.get(split * self.regions + region.at()).copied().unwrap_or(false)
     }
+    #[inline]
     pub(crate) fn place_of(&self, service: ServiceIx, region: RegionIx) -> &Place {
         &self.places[service.at() * self.regions + region.at()]
     }
+    #[inline]
     pub(crate) fn ring(&self, group: GroupIx, region: RegionIx) -> u16 {
         self.rings[group.at() * self.regions + region.at()]
     }
     /// Regions in the split's order of preference.
+    #[inline]
     pub(crate) fn ranked(&self, split: usize) -> &[RegionIx] {
-        &self.order[split % self.groups]
+        &self.order[self.group_of(split).at()]
     }
     /// The order in which a move of this kind fills them: what must move goes where it is cheap now, if it is weighed.
     pub(crate) fn filling(&self, split: usize, kind: MoveKind) -> &[RegionIx] {
-        let priced = self.priced.get(split % self.groups);
+        let priced = self.priced.get(self.group_of(split).at());
         priced
             .filter(|_| kind != MoveKind::Economic && self.is_weighed(split))
             .map_or(self.ranked(split), |order| order)
@@ -267,20 +280,24 @@ impl<'a> Ground<'a> {
         view.weighed.ruling(self.class_of(split), self.group_of(split)).filter(|r| r.until > view.wall)
     }
     /// Permitted by the configuration, whatever policy says.
+    #[inline]
     pub(crate) fn configured(&self, split: usize, region: RegionIx) -> bool {
-        self.leave[split / self.groups * self.regions + region.at()] & CONFIG != 0
+        self.leave[self.class_of(split).at() * self.regions + region.at()] & CONFIG != 0
     }
     /// Permitted by the configuration and by policy for this kind of move.
+    #[inline]
     pub(crate) fn may(&self, split: usize, region: RegionIx, kind: MoveKind) -> bool {
-        let leave = self.leave[split / self.groups * self.regions + region.at()];
+        let leave = self.leave[self.class_of(split).at() * self.regions + region.at()];
         leave & CONFIG != 0 && leave & bit(kind) != 0
     }
     /// Permitted for some kind of move, and the service has an endpoint there: weight may stand there.
+    #[inline]
     pub(crate) fn lawful(&self, split: usize, region: RegionIx) -> bool {
-        let leave = self.leave[split / self.groups * self.regions + region.at()];
+        let leave = self.leave[self.class_of(split).at() * self.regions + region.at()];
         leave & CONFIG != 0 && leave & ANY != 0 && self.place(split, region).stand != Stand::Empty
     }
     /// What this service alone may put on this region: its limit, less the part of its endpoints that is dead.
+    #[inline]
     pub(crate) fn service_limit(&self, service: ServiceIx, region: RegionIx) -> Load {
         let place = self.place_of(service, region);
         let all = self.limit[region.at()];
@@ -291,7 +308,12 @@ impl<'a> Ground<'a> {
     pub(crate) fn keeping_limit(&self, service: ServiceIx, region: RegionIx) -> Load {
         let place = self.place_of(service, region);
         let living = (place.living + place.answering).min(place.total);
-        self.limit[region.at()] * Load::from(living) / Load::from(place.total.max(1))
+        let all = self.limit[region.at()];
+        if living > 0 && living == place.total {
+            all
+        } else {
+            all * Load::from(living) / Load::from(place.total.max(1))
+        }
     }
     /// A service's verdicts are not acted upon.
     pub(crate) fn is_held(&self, service: ServiceIx) -> bool {
@@ -303,7 +325,7 @@ impl<'a> Ground<'a> {
     }
     /// What one voluntary step moves at most, and when the class may take its next.
     pub(crate) fn next_step(&self, split: usize) -> Option<Mono> {
-        let moved = self.q.state.moved.get(split / self.groups).copied().flatten()?;
+        let moved = self.q.state.moved.get(self.class_of(split).at()).copied().flatten()?;
         Some(moved + self.q.fleet.rules.settle).filter(|at| *at > self.q.now)
     }
 
@@ -407,10 +429,11 @@ impl<'a> Ground<'a> {
     }
 
     fn lay_stands(&mut self, seen: Vec<[u32; 4]>, climbing: &[bool]) {
+        let any_held = !self.safety_on || !self.doubted.is_empty();
         for (at, [healthy, degraded, unknown, alone]) in seen.into_iter().enumerate() {
             // Its siblings carry on without it, if there are any: one may still be on its way up.
             let degraded = if healthy + degraded + unknown == 0 { alone } else { degraded };
-            let held = self.is_held(ServiceIx::from(at / self.regions.max(1)));
+            let held = any_held && self.is_held(ServiceIx::from(at / self.regions.max(1)));
             let place = &mut self.places[at];
             if place.total == 0 {
                 continue;
@@ -456,6 +479,9 @@ impl<'a> Ground<'a> {
 
     fn lay_intents(&mut self) {
         let (f, view) = (self.q.fleet, self.q.view);
+        if view.intents.drains.is_empty() && view.intents.restores.is_empty() {
+            return;
+        }
         let covers = |scope: Scope, r: usize| match scope {
             Scope::Provider(p) => f.regions[r].provider == p,
             Scope::Region(x) => x.at() == r,
@@ -553,7 +579,7 @@ impl<'a> Ground<'a> {
         let alive = |stand: Stand| matches!(stand, Stand::Fit | Stand::Slow | Stand::Unsure);
         let mut cut = vec![false; f.classes.len() * by_group.len()];
         for split in 0..f.classes.len() * self.groups {
-            let away = |r: &RegionIx| by_group[split % self.groups * self.regions + r.at()];
+            let away = |r: &RegionIx| by_group[self.group_of(split).at() * self.regions + r.at()];
             let open = |r: &RegionIx| self.lawful(split, *r) && self.place(split, *r).drain.is_none();
             let known = |r: &RegionIx| matches!(self.place(split, *r).stand, Stand::Fit | Stand::Slow);
             let regions = || (0..self.regions).map(RegionIx::from);
@@ -599,7 +625,7 @@ impl<'a> Ground<'a> {
         }
         self.sequence = (0..self.case.len()).filter(|s| matches!(self.case[*s], Case::Open | Case::AllDown)).collect();
         let mut sequence = std::mem::take(&mut self.sequence);
-        sequence.sort_by_key(|s| (self.priority(*s), self.width[*s], *s));
+        sequence.sort_by_cached_key(|s| (self.priority(*s), self.width[*s], *s));
         self.sequence = sequence;
     }
 
@@ -700,10 +726,11 @@ fn leave(f: &Fleet, mask: &Mask) -> Vec<u8> {
     let law_at: Vec<usize> = f.regions.iter().map(|r| laws.binary_search(&r.jurisdiction).unwrap_or(0)).collect();
     let mut leave = Vec::with_capacity(f.classes.len() * f.regions.len());
     for (c, class) in f.classes.iter().enumerate() {
-        for (r, region) in f.regions.iter().enumerate() {
-            let config = if class.permitted.holds(region.jurisdiction) && !region.vantage_only { CONFIG } else { 0 };
-            leave.push(config | answers[c * laws.len() + law_at[r]]);
-        }
+        let answers = &mut answers[c * laws.len()..];
+        answers.iter_mut().zip(&laws).filter(|(_, law)| class.permitted.holds(**law)).for_each(|(a, _)| *a |= CONFIG);
+        leave.extend(
+            f.regions.iter().zip(&law_at).map(|(r, law)| answers[*law] & if r.vantage_only { ANY } else { u8::MAX }),
+        );
     }
     leave
 }

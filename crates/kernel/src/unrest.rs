@@ -36,7 +36,7 @@ impl Unrest {
         let mut wanted = vec![false; g.regions];
         for split in g.sequence.iter().copied() {
             if work.was_moved(split) && !work.fresh[split] {
-                class[split / g.groups] = Some(g.q.now);
+                class[g.class_of(split).at()] = Some(g.q.now);
             }
             if work.now.loose[split] > 0 {
                 for region in g.ranked(split).iter().filter(|r| g.may(split, **r, MoveKind::Safety)) {
@@ -51,7 +51,7 @@ impl Unrest {
             }
         }
         for split in g.sequence.iter().copied() {
-            let Some(at) = class[split / g.groups] else { continue };
+            let Some(at) = class[g.class_of(split).at()] else { continue };
             for (region, _) in region.iter_mut().zip(work.now.row(split)).filter(|(_, b)| **b > 0) {
                 *region = (*region).max(Some(at));
             }
@@ -67,7 +67,7 @@ impl Unrest {
     /// Until when what moved where the split would gain has not settled.
     pub(crate) fn until(&self, g: &Ground, split: usize, gains: &[RegionIx]) -> Option<Mono> {
         let there = gains.iter().filter_map(|r| self.region[r.at()]);
-        let newest = there.chain(self.class[split / g.groups]).max()?;
+        let newest = there.chain(self.class[g.class_of(split).at()]).max()?;
         Some(newest + g.q.fleet.rules.settle).filter(|until| *until > g.q.now)
     }
 

@@ -62,7 +62,7 @@ fn one_service_of_two_says_it_for_itself() {
     assert_eq!(w.state.regions[place.at()].0, Health::Healthy);
     let reasons = |service: ServiceIx| {
         let split = out.report.splits.iter().find(|s| w.fleet.classes[s.class.at()].service == service).unwrap();
-        split.regions.iter().find(|r| r.region == place).unwrap().reasons.clone()
+        split.regions.iter().find(|r| r.region == place).unwrap().reasons.to_vec()
     };
     assert!(
         matches!(reasons(ServiceIx(0))[0], Reason::UserPath { against: 4, eligible: 4 }),

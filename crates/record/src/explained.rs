@@ -56,7 +56,11 @@ impl Wire for RegionReport {
             w::region_report::Disposition::Idle(w::Nothing {}) => Disposition::Idle,
             w::region_report::Disposition::Excluded(w::Nothing {}) => Disposition::Excluded,
         };
-        Ok(Self { region: RegionIx(narrow("report.region", region)?), disposition, reasons: all_back(reasons)? })
+        Ok(Self {
+            region: RegionIx(narrow("report.region", region)?),
+            disposition,
+            reasons: all_back::<Reason>(reasons)?.into(),
+        })
     }
 }
 

@@ -64,9 +64,9 @@ fn residency_and_the_return_budget_refuse_with_their_numbers() {
     desk.minutes(60);
     desk.spot = [50, 200, 250, 10];
     desk.minutes(30);
-    desk.waits_for("return budget 0, for 160 min more");
+    desk.waits_for("return budget 0, for 162 min more");
     desk.minutes(170);
-    assert_eq!(desk.moves(), [240, 480]);
+    assert_eq!(desk.moves(), [240, 482]);
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub(super) fn check(lint: &mut Lint) {
         let site = lint.sites[service * n + r];
         limit[r] * u128::from(site.total - site.down) / u128::from(site.total.max(1))
     };
-    let before = own_before(lint, &demand);
+    let before = std::cell::LazyCell::new(|| own_before(lint, &demand));
     // what stood there may stay while endpoints that answer again are still proving it
     let keeps = |service: usize, r: usize| {
         let site = lint.sites[service * n + r];
@@ -41,7 +41,8 @@ pub(super) fn check(lint: &mut Lint) {
     };
     let mut over = Vec::new();
     for r in 0..n {
-        let services = (0..f.services.len()).filter(|s| own[s * n + r] > usable(*s, r) && !keeps(*s, r));
+        let services =
+            (0..f.services.len()).filter(|s| own[s * n + r] > 0 && own[s * n + r] > usable(*s, r) && !keeps(*s, r));
         if !excused[r] && (load[r] > limit[r] || services.count() > 0) {
             over.push(r);
         }

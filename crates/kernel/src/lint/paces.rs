@@ -7,7 +7,8 @@ use tidegate_domain::{Basis, Bps, ClassSplit, Move, MoveKind, RegionIx};
 const ROUNDING: u32 = 40;
 
 pub(super) fn check(lint: &mut Lint) {
-    let causes = safety_causes(lint);
+    let any = lint.moves.values().any(|m| m.kind == MoveKind::Safety);
+    let causes = if any { safety_causes(lint) } else { Vec::new() };
     for (i, s) in lint.plan.splits.iter().enumerate() {
         let Some(old) = lint.old(s) else { continue };
         if old.weights == s.weights && old.serving == s.serving {
@@ -173,7 +174,7 @@ fn over_before(lint: &Lint) -> Vec<bool> {
         let (site, region) = (lint.sites[at], &f.regions[at % n]);
         let limit = u128::from(region.capacity.0) * u128::from(region.safe_utilisation.get()) * 10_000;
         let alive = u128::from(site.total - site.down);
-        load[at % n] > limit || own[at] > limit * alive / u128::from(site.total.max(1))
+        load[at % n] > limit || own[at] * u128::from(site.total.max(1)) > limit * alive
     };
     (0..own.len()).map(one).collect()
 }

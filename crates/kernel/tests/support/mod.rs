@@ -407,3 +407,16 @@ pub fn large(services: usize, regions: usize, endpoints: usize) -> Fleet {
     }
     b.build()
 }
+
+/// As [`large`], with one class that may be anywhere, one client group and one endpoint per service and region.
+pub fn large_and_plain(services: usize, regions: usize) -> Fleet {
+    let mut b = FleetBuilder { fleet: large(0, regions, 1) };
+    b.fleet.groups.truncate(1);
+    for s in 0..services {
+        b = b
+            .service(&format!("s{s}"))
+            .class("open", Permitted::Anywhere, 0, &[("edge-de", 100)])
+            .endpoints_everywhere(1);
+    }
+    b.build()
+}

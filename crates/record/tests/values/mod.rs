@@ -504,7 +504,7 @@ impl Draw {
                         1 => Disposition::Excluded,
                         _ => Disposition::Carries(d.bps()),
                     },
-                    reasons: d.list(Draw::reason),
+                    reasons: d.list(Draw::reason).into(),
                 }),
                 waits: d.list(Draw::reason),
             }),
