@@ -190,7 +190,9 @@ pub(crate) enum Verb {
     /// Configuration: check, reload, schema.
     #[command(subcommand)]
     Config(ConfigVerb),
-    /// Policy: check.
+    /// Replays traces under a policy, beside simpler rules and the best in hindsight.
+    Backtest(crate::backtest::Backtest),
+    /// Policy: check, test, diff.
     #[command(subcommand)]
     Policy(PolicyVerb),
     /// Writes a bootstrap for an edge.
@@ -426,6 +428,17 @@ pub(crate) struct Sending {
 pub(crate) enum PolicyVerb {
     /// Compiles the policy of a configuration directory, runs its tests, shows what it denies.
     Check { dir: PathBuf },
+    /// Runs the tests of a policy.
+    Test {
+        /// NAME.rego with NAME_test.rego beside it, a folder of such files, or a configuration directory.
+        #[arg(default_value = ".")]
+        path: PathBuf,
+        /// Only tests whose name contains this.
+        #[arg(long, value_name = "TEXT")]
+        run: Option<String>,
+    },
+    /// Which permissions widen from one policy to another, and which decisions of a month differ.
+    Diff(crate::backtest::PolicyDiff),
 }
 
 #[derive(Debug, Subcommand)]

@@ -4,6 +4,7 @@
 
 mod acts;
 mod args;
+mod backtest;
 mod bootstrap;
 mod client;
 mod config;
@@ -33,6 +34,10 @@ use failure::Failure;
 use serde::Serialize;
 use std::process::ExitCode;
 use std::time::Duration;
+
+/// A backtest spends much of its time allocating.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // One crypto provider for the whole program; a second call would only say that it is there already.
@@ -113,6 +118,7 @@ fn not_watched(verb: &Verb) -> Option<&'static str> {
         Verb::Store(StoreVerb::Backup { .. }) => Some("leave -w out: each backup wants a file of its own"),
         Verb::Store(StoreVerb::Verify { .. }) => Some("leave -w out: a backup does not change"),
         Verb::Patroni(_) => Some("leave -w out: it waits by itself until writes are served"),
+        Verb::Backtest(_) => Some("leave -w out: the same traces give the same report"),
         Verb::Pki(_) => Some("leave -w out: certificates are made once"),
         Verb::Replay { .. } | Verb::Config(ConfigVerb::Schema) | Verb::Bootstrap(_) | Verb::Completions { .. } => {
             Some("leave -w out")
@@ -155,6 +161,7 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Store(StoreVerb::Backup { file }) => store::backup(&client()?, out, file).await,
         Verb::Store(StoreVerb::Verify { file }) => store::verify(out, file),
         Verb::Config(verb) => config::config(client, out, verb).await,
+        Verb::Backtest(wish) => backtest::backtest(out, wish),
         Verb::Policy(verb) => policy::policy(out, verb),
         Verb::Bootstrap(args::BootstrapVerb::Envoy(wish)) => bootstrap::envoy(wish, &cli.global).await,
         Verb::Patroni(verb) => patroni::patroni(&cli.global, verb).await,

@@ -27,7 +27,11 @@ fn kind(word: &str) -> String {
 }
 
 pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
-    let PolicyVerb::Check { dir } = verb;
+    let dir = match verb {
+        PolicyVerb::Check { dir } => dir,
+        PolicyVerb::Test { path, run } => return crate::backtest::test(out, path, run.as_deref().unwrap_or_default()),
+        PolicyVerb::Diff(wish) => return crate::backtest::diff(out, wish),
+    };
     let loaded = load(dir)?;
     let mend = |e: tidegate_policy::PolicyError| {
         Failure::new(format!("TG-2004 {e}"), "mend the policy; `tidegate explain TG-2004`").with_code(4)

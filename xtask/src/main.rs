@@ -43,7 +43,7 @@ enum Verb {
     Ci,
     /// The house rules: arrows between rooms, sizes, left-overs, error pages, licences.
     Tidy,
-    /// Runs a benchmark: `failover`, `stories`, `outlive`, `promotion`, `detection`, `plan`, `prober`, `upgrade`. Arguments after the name go to it.
+    /// Runs a benchmark: `failover`, `stories`, `outlive`, `promotion`, `detection`, `economics`, `plan`, `prober`, `upgrade`. Arguments after the name go to it.
     Bench {
         name: String,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

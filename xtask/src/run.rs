@@ -32,7 +32,7 @@ fn stage(args: &[&str]) -> Result<()> {
 /// Flags of the demo that name a file or folder.
 const DEMO_PATHS: &[&str] = &["--json", "--runs", "--links"];
 /// The same of benches, where `--runs` is a number.
-const BENCH_PATHS: &[&str] = &["--json", "--runs-dir", "--targets", "--plots"];
+const BENCH_PATHS: &[&str] = &["--json", "--runs-dir", "--targets", "--plots", "--traces", "--html"];
 /// The same of simulations, where it may be the name of a scenario too.
 const SIMULATE_PATHS: &[&str] = &["--scenario"];
 
@@ -115,9 +115,14 @@ pub(crate) fn ci() -> Result<()> {
 }
 
 pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
-    setup::setup(false)?;
     let args = whole(args, BENCH_PATHS, |_| true)?;
     let rest: Vec<&str> = args.iter().map(String::as_str).collect();
+    if name == "economics" {
+        // It needs nothing but Rust.
+        let bench = ["bench", "--profile", "simulate", "--package", "tidegate-backtest", "--bench", name, "--"];
+        return run("cargo", &[&bench[..], &rest].concat());
+    }
+    setup::setup(false)?;
     match name {
         "failover" | "stories" => {
             build_programs()?;
@@ -138,7 +143,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "prober" => prober::bench(&args),
         "upgrade" => upgrade::bench(&args),
         other => {
-            let known = "`failover`, `stories`, `outlive`, `promotion`, `detection`, `plan`, `prober` and `upgrade`";
+            let known = "`failover`, `stories`, `outlive`, `promotion`, `detection`, `economics`, `plan`, `prober` and `upgrade`";
             bail!("no bench is called `{other}`; there are {known}")
         }
     }

@@ -1,6 +1,7 @@
 //! The command as a person or a program starts it: what it prints, how it ends. Owns the helpers and the verbs that need
 //! no server; `online` has a server that says what a test tells it to.
 
+mod backtest;
 mod online;
 mod samples;
 mod sending;

@@ -48,6 +48,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("tidegate-xds", &[]),
     ("tidegate-translate", &["tidegate-xds", "tidegate-proto"]),
     ("tidegate-controller", &["tidegate-kernel", "tidegate-policy", "tidegate-record", "tidegate-store"]),
+    (
+        "tidegate-backtest",
+        &["tidegate-config", "tidegate-controller", "tidegate-kernel", "tidegate-policy", "tidegate-record"],
+    ),
     ("tidegate-backup", &["tidegate-controller", "tidegate-record", "tidegate-store"]),
     (
         "tidegate-peers",
@@ -89,6 +93,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "tidegate",
         &[
             "tidegate-api",
+            "tidegate-backtest",
             "tidegate-config",
             "tidegate-kernel",
             "tidegate-patroni",

@@ -9,10 +9,10 @@ use super::prices::Price;
 use tidegate_domain::{Books, Millis, Spells, Tally};
 
 /// Fraction bits.
-pub(super) const SCALE: u32 = 16;
+pub const SCALE: u32 = 16;
 const ONE: u64 = 1 << SCALE;
 /// The stretches into which the future is cut, in quarters of an hour.
-pub(super) const QUARTERS: [u64; 10] = [1, 1, 2, 4, 8, 16, 32, 64, 128, 1024];
+pub const QUARTERS: [u64; 10] = [1, 1, 2, 4, 8, 16, 32, 64, 128, 1024];
 /// Between two samples, whatever the tick.
 const SAMPLE: u64 = 150_000;
 /// Samples of an hour.
@@ -48,10 +48,10 @@ const PRIOR: [[u64; 10]; 20] = [
 const CELLS: usize = PRIOR.len() * AHEAD.len();
 
 /// Per stretch: how likely there are no spot machines.
-pub(super) type Outlook = [u64; 10];
+pub type Outlook = [u64; 10];
 
 /// Books `span` in which each region is as its price says; none: nothing is known of it.
-pub(super) fn learn<'a>(books: &mut Books, prices: impl Iterator<Item = Option<&'a Price>>, span: Millis) {
+pub fn learn<'a>(books: &mut Books, prices: impl Iterator<Item = Option<&'a Price>>, span: Millis) {
     let samples = (books.clock.0 + span.0).div_ceil(SAMPLE) - books.clock.0.div_ceil(SAMPLE);
     books.pooled.resize(CELLS, Tally::default());
     for (spells, price) in books.spells.iter_mut().zip(prices) {
@@ -99,7 +99,7 @@ fn usual(spells: &Spells) -> u64 {
 }
 
 /// By region.
-pub(super) fn outlooks(books: &Books) -> Vec<Outlook> {
+pub fn outlooks(books: &Books) -> Vec<Outlook> {
     let of = |spells: &Spells| {
         let (kind, usual) = (kind(spells), usual(spells));
         std::array::from_fn(|stretch| {

@@ -6,7 +6,7 @@
 mod account;
 mod cost;
 mod feasible;
-mod forecast;
+pub mod forecast;
 mod moves;
 mod prices;
 mod rule;

@@ -1,0 +1,77 @@
+use crate::shipped;
+use tidegate_backtest::{Against, Error, Options, Traces, backtest, money};
+use tidegate_domain::Millis;
+
+const READINGS: &str = "at_ms,available_at_ms,fresh_until_ms,subject,signal,value\n";
+const CARBON: &str = "datetime_utc,direct_g_per_kwh,lifecycle_g_per_kwh\n";
+
+fn read(files: &[(&str, &str)]) -> Result<Traces, Error> {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("below")).unwrap();
+    files.iter().for_each(|(name, text)| std::fs::write(dir.path().join(name), text).unwrap());
+    Traces::read(dir.path())
+}
+
+#[test]
+fn files_are_read_as_spreadsheets_write_them() {
+    let traces = read(&[
+        ("README.md", "no trace"),
+        ("below/spot.csv", "\u{feff}elapsed_s,\"Zone A\",zone_a\r\n60, 0,16\r\n360,3.0,16\r\n\r\n"),
+        (
+            "US-CAL-2022-hourly.csv",
+            &format!("{CARBON}2022-01-01 00:00:00,1.5,2\n2022-01-01 01:00:00,,\n2022-01-01T02:00:00Z,3,4\n"),
+        ),
+        ("rtt.csv", "origin,DE,NL\nDE,,8.4\n"),
+    ]);
+    let traces = traces.unwrap();
+    assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(300_000), &vec![0, 3]));
+    assert_eq!(
+        (traces.grids[0].zone.as_str(), &traces.grids[0].hours),
+        ("US-CAL", &vec![(1_500, 2_000), (1_500, 2_000), (3_000, 4_000)])
+    );
+    assert_eq!(traces.rtts, [("DE".to_owned(), "NL".to_owned(), Millis(8))]);
+    for (need, cost) in [(3, 0.3315), (4, 0.51)] {
+        let report =
+            backtest(&traces, &Options { need, ..Options::default() }, &shipped(), &Against::baselines()).unwrap();
+        assert_eq!(report.studies[0].cells[0].scores["static-home"].cost, money(cost));
+        assert!(report.html(&[]).contains("too few days"));
+    }
+}
+
+#[test]
+fn a_fault_is_named_by_file_line_and_column() {
+    for (text, says) in [
+        ("elapsed_s,a,b\r\n0,1,1\r\n60,1,NaN\r\n", "t.csv:3, column `b`: `NaN`"),
+        ("elapsed_s,a,b\n0,1,1\n60,1,1\n180,1,1\n", "t.csv:4, column `elapsed_s`"),
+        ("elapsed_s,a,b\n0,1,1\n0,1,1\n", "t.csv:3, column `elapsed_s`"),
+        ("elapsed_s,a,b\n0,1,1\n60,1\n", "line: 3"),
+        ("elapsed_s,a\n0,1\n60,1\n", "sites"),
+        ("time,a,b\n0,1,1\n", "t.csv:1"),
+        ("", "no rows"),
+        ("origin,DE\nDE,1\n", "no trace of availability"),
+        (&format!("{CARBON}2021-02-30 00:00:00,1,1\n"), "t.csv:2, column `datetime_utc`"),
+        (&format!("{READINGS}0,0,1,aws/a,price,1\n"), "column `signal`"),
+        (&format!("{READINGS}0,0,1,aws/a,spot,-1\n"), "column `value`"),
+        (&format!("{READINGS}0,0,1,payroll/eu,demand,1\n"), "column `subject`"),
+    ] {
+        let said = read(&[("t.csv", text)]).unwrap_err().to_string();
+        assert!(said.contains(says), "{text:?}: {said}");
+    }
+}
+
+#[test]
+fn a_history_is_replayed_at_its_own_prices() {
+    let rows = "35700000,35700000,99000000,aws/b,spot,0\n0,0,99000000,aws/a,on_demand,2.5\n0,0,99000000,aws/b,spot,0.5\n\
+                0,0,99000000,aws/a,carbon_marginal,400\n0,0,1,other,eviction,1\n";
+    let traces = read(&[("readings.csv", &format!("{READINGS}{rows}"))]).unwrap();
+    let study = backtest(&traces, &Options::default(), &shipped(), &Against::baselines()).unwrap().studies.remove(0);
+    let (cell, home) = (&study.cells[0], &study.cells[0].scores["static-home"]);
+    assert_eq!(
+        format!("{} {:.2} {} {}", home.cost, home.carbon_kg, cell.optimum().cost, cell.origin.prices),
+        "$25.00 4.00 $5.10 recorded"
+    );
+    assert_eq!(
+        (cell.scores["tidegate"].economic_moves, &study.unbelieved),
+        (1, &[("absurd", 1), ("unknown", 1)].into())
+    );
+}
