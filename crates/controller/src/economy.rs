@@ -54,7 +54,8 @@ impl Economy {
                 let meant = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
                 fleet.endpoints.iter().find(meant).ok_or(Unbelieved::Unknown)?;
                 let until = self.notices.entry(endpoint.clone()).or_insert(now);
-                *until = fresh_until.max(*until);
+                // An older notice shortens none; one that lasts no time is a withdrawal.
+                *until = if reading.fresh_until == reading.at { now } else { fresh_until.max(*until) };
                 self.weighed.evicted = self.evicted(fleet);
             }
             Fact::Demand { class, group, load } => {

@@ -292,3 +292,16 @@ fn what_is_foreseen_is_what_then_happens() {
     );
     assert!(desk.model().foresee(&[], &triple("north"), desk.now()).unwrap_err().why.contains("no pool"));
 }
+
+#[test]
+fn a_notice_ends_by_a_withdrawal_and_not_by_an_older_one() {
+    let mut desk = after(fleet(1), CALM, 5);
+    desk.evict(AWS, 0..1);
+    for (at, out) in [(START, 1), (desk.now().wall, 0)] {
+        let fact = Fact::Eviction { endpoint: desk.fleet.endpoints[0].name.to_string() };
+        let reading = Reading { fact, at, available_at: at, fresh_until: at + Millis(out) };
+        desk.tell(Input::Readings(vec![reading.arrive(at).unwrap()]));
+        desk.leap(1);
+        assert_eq!(desk.plans.last().unwrap().endpoints_out.len() as u64, out);
+    }
+}
