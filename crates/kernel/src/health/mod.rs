@@ -222,6 +222,12 @@ const LOOKS_MAX: usize = 7;
 
 /// From the counted votes and what stood before to what stands; verdicts and all-down are left to the caller.
 fn one_look(session: &Session<'_>) -> Judgement {
+    let Some(same) = session.as_before() else { return full_look(session) };
+    debug_assert_eq!(same, full_look(session));
+    same
+}
+
+fn full_look(session: &Session<'_>) -> Judgement {
     let Session { fleet, before, now, .. } = *session;
     let asked = session.places(|i| session.as_seen(i));
     let doubt = doubt::weigh(session, &asked);
@@ -313,6 +319,24 @@ impl Seen {
 }
 
 impl Session<'_> {
+    /// What stood, where all was well and is seen so again: nearly every cycle, and five passes over the endpoints less.
+    fn as_before(&self) -> Option<Judgement> {
+        let State { endpoints, regions, providers, recent_downs, .. } = self.before;
+        let whole = [endpoints.len(), regions.len(), providers.len()]
+            == [self.seen.len(), self.fleet.regions.len(), self.fleet.providers.len()];
+        let stays = |(Seen { count, step, .. }, was): (&Seen, &EndpointHealth)| {
+            let waits = step.well_since.or(step.wake).or(was.well_since).is_some();
+            count.all_well && [step.health, was.health] == [Health::Healthy; 2] && !waits
+        };
+        let calm =
+            whole && recent_downs.is_empty() && regions.iter().chain(providers).all(|place| place.0 == Health::Healthy);
+        (calm && self.seen.iter().zip(endpoints).all(stays)).then(|| Judgement {
+            endpoints: endpoints.clone(),
+            regions: regions.clone(),
+            providers: providers.clone(),
+            ..Judgement::default()
+        })
+    }
     fn was(&self, i: usize) -> EndpointHealth {
         self.before.endpoints.get(i).copied().unwrap_or_default()
     }
