@@ -13,7 +13,7 @@ use tidegate_domain::{
     Arrived, Books, ClassIx, EndpointIx, Fact, Fleet, GroupIx, MilliRps, Millis, Mono, Quote, Unbelieved, Wall, Weighed,
 };
 use tidegate_kernel::weigh::{self, Problem, Proposal, Scene};
-use tidegate_record::KeptBooks;
+use tidegate_record::{EventKind, KeptBooks};
 
 /// No notice and no demand counts for longer: by then the probes and the edges know better.
 const FRESH_MAX: Millis = Millis::HOUR;
@@ -54,7 +54,8 @@ impl Economy {
                 let meant = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
                 fleet.endpoints.iter().find(meant).ok_or(Unbelieved::Unknown)?;
                 let until = self.notices.entry(endpoint.clone()).or_insert(now);
-                *until = fresh_until.max(*until);
+                // An older notice shortens none; one that lasts no time is a withdrawal.
+                *until = if reading.fresh_until == reading.at { now } else { fresh_until.max(*until) };
                 self.weighed.evicted = self.evicted(fleet);
             }
             Fact::Demand { class, group, load } => {
@@ -143,6 +144,12 @@ impl Controller {
         if economy.weighed.evicted.len() != before {
             self.mark();
         }
+    }
+
+    pub(crate) fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
+        let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
+        let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
+        self.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
     }
 
     /// Books of before a restart count where they are longer than those that were begun since.
