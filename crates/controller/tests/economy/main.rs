@@ -64,9 +64,9 @@ fn residency_and_the_return_budget_refuse_with_their_numbers() {
     desk.minutes(60);
     desk.spot = [50, 200, 250, 10];
     desk.minutes(30);
-    desk.waits_for("return budget 0, for 160 min more");
+    desk.waits_for("return budget 0, for 162 min more");
     desk.minutes(170);
-    assert_eq!(desk.moves(), [240, 480]);
+    assert_eq!(desk.moves(), [240, 482]);
 }
 
 #[test]
@@ -291,4 +291,17 @@ fn what_is_foreseen_is_what_then_happens() {
         desk.moves()
     );
     assert!(desk.model().foresee(&[], &triple("north"), desk.now()).unwrap_err().why.contains("no pool"));
+}
+
+#[test]
+fn a_notice_ends_by_a_withdrawal_and_not_by_an_older_one() {
+    let mut desk = after(fleet(1), CALM, 5);
+    desk.evict(AWS, 0..1);
+    for (at, out) in [(START, 1), (desk.now().wall, 0)] {
+        let fact = Fact::Eviction { endpoint: desk.fleet.endpoints[0].name.to_string() };
+        let reading = Reading { fact, at, available_at: at, fresh_until: at + Millis(out) };
+        desk.tell(Input::Readings(vec![reading.arrive(at).unwrap()]));
+        desk.leap(1);
+        assert_eq!(desk.plans.last().unwrap().endpoints_out.len() as u64, out);
+    }
 }
