@@ -19,7 +19,7 @@ fn revisions_stay_what_they_were() {
         assert_eq!(loaded.warnings, []);
         loaded.fleet.revision.to_string()
     };
-    assert_eq!([of("payroll"), of("payroll-priced")], ["eed4364bb840", "REV2"]);
+    assert_eq!([of("payroll"), of("payroll-priced")], ["eed4364bb840", "dbf0e1f93721"]);
 }
 
 #[test]

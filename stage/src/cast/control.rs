@@ -89,7 +89,7 @@ impl Cast {
         let Some(status) = plans.pop() else { return Ok(()) };
         let (n, generation) = (status.vantages_eligible, status.generation);
         timeline.say(Icon::Seen, &format!("{n} probers vote, plan {generation} is committed"));
-        if let Some(driver) = status.driver {
+        if let Some(driver) = status.driver.filter(|_| self.topology.servers.len() > 1) {
             timeline.say(
                 Icon::Note,
                 &format!("{} servers on an etcd; {} drives", self.topology.servers.len(), driver.name),

@@ -69,7 +69,10 @@ impl Player<'_> {
             Turn::Promoted => self.promoted().await?,
             Turn::Explained => {
                 let id = self.props()?.decision;
-                self.timeline.block(&self.tidegate(&format!("explain decision {id}")).await?);
+                let explained = self.tidegate(&format!("explain decision {id}")).await?;
+                // Its tables have a line for every class and place, and every vote.
+                let head = explained.lines().take_while(|line| line.starts_with("decision") || line.starts_with("  "));
+                self.timeline.block(&head.chain(["…"]).collect::<Vec<_>>().join("\n"));
                 self.timeline.block(&self.tidegate(&format!("replay {id}")).await?);
             }
         }

@@ -2,6 +2,7 @@
 //! no server; `online` has a server that says what a test tells it to.
 
 mod backtest;
+mod cost;
 mod online;
 mod samples;
 mod sending;

@@ -1,0 +1,67 @@
+//! The verbs of money. Their golden files are shortened answers of a real server: each is read, and written again the same.
+
+use crate::server::{Reply, start};
+use crate::{code, golden, run, shown, stderr, stdout};
+
+fn kept(name: &str) -> String {
+    std::fs::read_to_string(format!("{}/golden/{name}", env!("CARGO_MANIFEST_DIR"))).expect("a golden file")
+}
+
+#[test]
+fn money_is_shown_to_programs_and_to_people() {
+    let cases: [(&str, &[&str], &str, &[&str]); 4] = [
+        (
+            "cost-explain.json",
+            &["cost", "explain", "payroll/eu"],
+            "cost/explain/payroll",
+            &["DOUBLE-RUNNING", "x gcp/europe-west1: ", "average-lifecycle"],
+        ),
+        ("cost-report.json", &["cost", "report"], "cost/report", &["together", "+ ok certificate", " of $15000.00"]),
+        ("cost-feeds.json", &["cost", "feeds"], "cost/feeds", &["aws-spot", "spot-0 is being evicted"]),
+        (
+            "plan-price.json",
+            &["plan", "--price", "azure=3x"],
+            "plan?lose=&price=azure=3x",
+            &["at azure=3x", "an hour costs $"],
+        ),
+    ];
+    for (name, verb, path, words) in cases {
+        let (server, asked) = start(move |_, _| Reply::Json(200, kept(name)));
+        golden(name, stdout(&run(&[verb, &["--server", &server, "-o", "json"]].concat())));
+        let out = run(&[verb, &["--server", &server]].concat());
+        assert!(code(&out) == 0 && words.iter().all(|word| stdout(&out).contains(word)), "{out:?}");
+        assert_eq!(asked.lock().unwrap()[0], format!("GET /v1/{path}"));
+    }
+}
+
+#[test]
+fn a_bound_that_is_passed_and_a_price_that_is_ignored_are_said() {
+    let (server, _) = start(|_, _| {
+        Reply::Json(200, kept("cost-report.json").replacen("\"paid_micros\": ", "\"paid_micros\": 999", 1))
+    });
+    assert!(stdout(&run(&["cost", "report", "--server", &server])).contains("x failed certificate: payroll/eu"));
+    let (older, _) = start(|_, _| Reply::Json(200, kept("plan-live.json")));
+    assert!(
+        stderr(&run(&["plan", "--lose", "aws", "--price", "gcp=2x", "--server", &older])).contains("ignored --price")
+    );
+}
+
+#[test]
+fn an_export_has_one_header_and_is_whole_or_not_there() {
+    let home = tempfile::tempdir().unwrap();
+    let export = |server: &str| run(&["cost", "export", shown(home.path()), "--last", "2d", "--server", server]);
+    let (breaks, _) = start(|n, _| if n < 4 { Reply::Lines("head\n".into()) } else { Reply::Stream("head\n".into()) });
+    assert!(code(&export(&breaks)) == 1 && !home.path().join("costs.csv").exists());
+    let (server, _) = start(|n, _| Reply::Lines(format!("head\n{n}\n")));
+    assert_eq!([code(&export(&server)), code(&export(&server))], [0, 2], "nothing is written over");
+    assert_eq!(std::fs::read_to_string(home.path().join("readings.csv")).unwrap(), "head\n3\n4\n5\n");
+}
+
+#[test]
+fn a_notice_goes_to_every_server_though_one_is_away() {
+    let done =
+        |_, _: &str| Reply::Json(200, r#"{"api_version":"tidegate/v1","changed":true,"sentences":["out"]}"#.into());
+    let (a, b) = (start(done).0, start(done).0);
+    let out = run(&["notice", "give", "web-1", "--reason", "x", "--server", &format!("{a},http://127.0.0.1:1,{b}")]);
+    assert_eq!((code(&out), stdout(&out)), (1, format!("{a}: out\n{b}: out\n").as_str()));
+}
