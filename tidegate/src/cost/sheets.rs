@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::show;
 use crate::ui::{age, out, percent, table};
 use tidegate_api::{Cost, CostExplanation, CostSheet, RegionCost};
-use tidegate_domain::{MilliRps, Name};
+use tidegate_domain::Name;
 
 pub(super) async fn explain(client: &Client, out: Output, name: &str) -> Result<(), Failure> {
     let service = name.split('/').next().unwrap_or(name);
@@ -33,7 +33,12 @@ pub(super) async fn explain(client: &Client, out: Output, name: &str) -> Result<
 
 fn print(sheet: &CostSheet) {
     let clients = sheet.group.as_ref().map_or_else(|| "as one site".to_owned(), |group| format!("at {group}"));
-    out!("{} {clients}: {}, {} an hour", sheet.class, MilliRps(sheet.demand_milli_rps), dollars(sheet.hourly_micros));
+    out!(
+        "{} {clients}: {} rps, {} an hour",
+        sheet.class,
+        sheet.demand_milli_rps as f64 / 1e3,
+        dollars(sheet.hourly_micros)
+    );
     let mut regions: Vec<&RegionCost> = sheet.regions.iter().collect();
     regions.sort_by_key(|r| (r.barred.is_some(), r.hourly.total_micros));
     terms(
