@@ -45,7 +45,7 @@ impl<'a> Model<'a> {
     pub(crate) fn new(game: &'a Game) -> Self {
         let migration = game.moves[0][1];
         let unit = migration + money(0.05).0;
-        let work = (0..game.open.len()).map(|k| if k == game.home { 0 } else { unit }).collect();
+        let work = (0..game.open.len()).map(|k| if k == game.home { 0 } else { unit * 55 / 100 }).collect();
         let (walker, shadow) = (Walker::new(game), Player::new(Baseline::WorkFunction, game).unruled());
         Self { walker, shadow, migration, unit, work, overflow: 0, lead: 0.0, tracking: false }
     }
