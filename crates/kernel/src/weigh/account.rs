@@ -3,6 +3,7 @@
 use super::cost::Costing;
 use super::feasible::Subject;
 use super::moves::{distance, one_way, padded, walk};
+use super::rule::HEAD_START;
 use tidegate_domain::{Account, Basis, Layout, Millis, PicoDollars, Ruling, Totals, Trail, Weight};
 
 /// Layouts over several regions that are remembered; the one that was not wanted for longest makes way.
@@ -33,7 +34,8 @@ pub(super) fn want(account: &mut Account, costing: &Costing, weights: &[Weight],
     }
     let ways = || account.layouts.iter().map(|l| (l, distance(costing, &l.weights, weights)));
     let mut new = Layout { weights: weights.to_vec(), wanted: now, ..Layout::default() };
-    new.work = ways().map(|(l, cost)| l.work + padded(cost)).min().unwrap_or_default();
+    let lead = if account.totals.moves == 0 { HEAD_START } else { 100 };
+    new.work = ways().map(|(l, cost)| l.work + padded(cost).part(lead, 100)).min().unwrap_or_default();
     if let Some((from, cost)) = ways().min_by_key(|(l, cost)| l.best + *cost) {
         (new.best, new.trail) = (from.best + cost, from.trail.clone());
         walk(&mut new.trail, &from.weights, weights, now);

@@ -16,7 +16,7 @@ const REGRET: u64 = 45;
 /// What counts against a layout whose spot machines are not to be had now.
 const UNAVAILABLE: u64 = 20;
 /// The lead with which the first layout starts: no price chose it. With [`REGRET`] it makes one move, as in ski rental.
-const HEAD_START: u64 = 100 - REGRET;
+pub(super) const HEAD_START: u64 = 100 - REGRET;
 /// A saving is told over so many quarters of an hour at least, and over a stay of so many at most.
 const HORIZON: (u64, u64) = (16, 256);
 /// Of a layout that is not feasible.
@@ -61,9 +61,6 @@ pub(super) struct Round<'a> {
 impl Round<'_> {
     /// Books the tick as if nothing moved.
     pub(super) fn book(&self, account: &mut Account) {
-        if account.totals.booked == Millis(0) {
-            account.layouts.iter_mut().for_each(|layout| layout.work = layout.work.part(HEAD_START, 100));
-        }
         self.hindsight(account);
         let mut work: Vec<PicoDollars> = account
             .layouts
