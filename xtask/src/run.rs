@@ -118,9 +118,9 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
     let args = whole(args, BENCH_PATHS, |_| true)?;
     let rest: Vec<&str> = args.iter().map(String::as_str).collect();
     if name == "economics" {
-        // It needs nothing but Rust.
+        // It needs nothing but Rust. An incremental build would not inline small functions from room to room, as a shipped one does.
         let bench = ["bench", "--profile", "simulate", "--package", "tidegate-backtest", "--bench", name, "--"];
-        return run("cargo", &[&bench[..], &rest].concat());
+        return run("cargo", &[&["--config", "build.incremental=false"][..], &bench, &rest].concat());
     }
     setup::setup(false)?;
     match name {

@@ -63,7 +63,7 @@ fn study(study: &Study) -> String {
     let above = |ratio: f64| format!("{:.1} %", (ratio - 1.0) * 100.0);
     let days: f64 = study.cells.iter().map(|cell| cell.days).sum();
     let figures = [
-        (above(own.ratio.mean), "above the optimum, in the mean"),
+        (above(own.ratio.mean), "above the optimum, mean"),
         (above(own.ratio.worst), "in the worst cell"),
         (format!("{:.2}", f64::from(own.total.economic_moves) / days), "moves of a class a day"),
         (own.flaps_above_optimum.to_string(), "flaps above the optimum's"),

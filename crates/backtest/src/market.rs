@@ -41,8 +41,7 @@ impl Market {
         let mut readings: Vec<&Reading> = case.readings.iter().collect();
         readings.sort_by_key(|r| from(r));
         let mut readings = readings.into_iter().peekable();
-        let (mut quotes, mut evicting, mut asked) =
-            (vec![Quote::default(); regions], vec![Wall(i64::MIN); regions], BTreeMap::new());
+        let (mut quotes, mut evicting, mut asked) = (vec![Quote::default(); regions], BTreeMap::new(), BTreeMap::new());
         let mut market = Self { prices: vec![Vec::new(); regions], demand: BTreeMap::new() };
         for tick in 0..case.ticks {
             let now = case.start + case.time(tick);
@@ -54,8 +53,7 @@ impl Market {
                     }
                     Fact::Eviction { endpoint } => {
                         for e in fleet.endpoints.iter().filter(|e| e.name.as_str() == endpoint || e.host == *endpoint) {
-                            evicting[e.region.at()] =
-                                evicting[e.region.at()].max(reading.fresh_until.min(now + Millis::HOUR));
+                            evicting.insert((e.region.at(), endpoint), reading.fresh_until.min(now + Millis::HOUR));
                         }
                     }
                     Fact::Demand { class, group, load } => {
@@ -64,12 +62,17 @@ impl Market {
                     }
                 }
             }
+            evicting.retain(|_, until| *until > now);
             for (at, changes) in market.prices.iter_mut().enumerate() {
                 let price = economics.pool(at.into()).map(|pool| Price::of(economics, pool, &quotes[at]));
                 note(
                     changes,
                     tick,
-                    price.map(|p| Price { available: p.available && evicting[at] <= now, until: Wall(0), ..p }),
+                    price.map(|p| Price {
+                        available: p.available && evicting.keys().all(|(region, _)| *region != at),
+                        until: Wall(0),
+                        ..p
+                    }),
                 );
             }
             for (split, (load, until)) in &asked {

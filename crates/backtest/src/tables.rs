@@ -89,7 +89,7 @@ impl Study {
         let words: Vec<&str> = terms.iter().map(|term| term.word()).chain(["total", "kg CO2e"]).collect();
         vec![
             table("Cost over the optimum's", "mean|p95|worst|mean, 95 %|above tidegate, 95 %|standing", &ratios),
-            table("By the cost of a move: mean / p95 / worst", &migrations.join("|"), &|row| {
+            table("By the declared cost of a move: mean / p95 / worst", &migrations.join("|"), &|row| {
                 row.by_migration.iter().map(|(_, s)| format!("{:.3} / {:.2} / {:.2}", s.mean, s.p95, s.worst)).collect()
             }),
             table("Dollars by term, all cells together", &words.join("|"), &|Row { total, .. }| {

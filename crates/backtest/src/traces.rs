@@ -102,6 +102,13 @@ impl Traces {
             return Ok(());
         }
         let file = File::read(path)?;
+        // A server exports its cost records beside its readings.
+        if file.header.iter().any(|column| column == "BilledCost") {
+            return Ok(());
+        }
+        if file.rows.is_empty() {
+            return Err(wrong(path.display(), "it has no rows", "fill it, or take it away"));
+        }
         match &file.header[0] {
             "elapsed_s" => self.availability.push(file.availability()?),
             "datetime_utc" => self.grids.push(file.grid()?),
@@ -131,7 +138,7 @@ impl Traces {
     }
 }
 
-/// Has a row at least, and every row is as long as the header.
+/// Every row is as long as the header.
 struct File<'a> {
     path: &'a Path,
     header: StringRecord,
@@ -148,9 +155,6 @@ impl<'a> File<'a> {
         let mut reader = csv::ReaderBuilder::new().trim(csv::Trim::All).from_reader(text.as_bytes());
         let header = reader.headers().map_err(broken)?.clone();
         let rows: Vec<StringRecord> = reader.records().collect::<Result<_, _>>().map_err(broken)?;
-        if rows.is_empty() {
-            return Err(wrong(path.display(), "it has no rows", "fill it, or take it away"));
-        }
         Ok(Self { path, header, rows })
     }
 

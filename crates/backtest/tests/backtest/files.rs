@@ -75,3 +75,10 @@ fn a_history_is_replayed_at_its_own_prices() {
         (1, &[("absurd", 1), ("unknown", 1)].into())
     );
 }
+
+#[test]
+fn what_a_server_exports_is_read() {
+    let readings = include_str!("../../../signals/golden/readings.csv");
+    let traces = read(&[("readings.csv", readings), ("focus.csv", include_str!("../../../signals/golden/focus.csv"))]);
+    assert_eq!(traces.unwrap().readings.len(), readings.lines().count() - 1);
+}
