@@ -3,7 +3,6 @@
 use super::cost::Costing;
 use super::feasible::Subject;
 use super::moves::{distance, one_way, padded, walk};
-use super::rule::HEAD_START;
 use tidegate_domain::{Account, Basis, Layout, Millis, PicoDollars, Ruling, Totals, Trail, Weight};
 
 /// Layouts over several regions that are remembered; the one that was not wanted for longest makes way.
@@ -27,14 +26,14 @@ pub(super) fn open(subject: &Subject) -> Account {
 }
 
 /// Finds a layout, or lets it join as if it had just been moved to in the best way. Layouts stay sorted by their weights.
-pub(super) fn want(account: &mut Account, costing: &Costing, weights: &[Weight], now: Millis) -> usize {
+/// The work function counts `lead` per cent of that move.
+pub(super) fn want(account: &mut Account, costing: &Costing, weights: &[Weight], now: Millis, lead: u64) -> usize {
     if let Ok(at) = account.layouts.binary_search_by(|l| l.weights.as_slice().cmp(weights)) {
         account.layouts[at].wanted = now;
         return at;
     }
     let ways = || account.layouts.iter().map(|l| (l, distance(costing, &l.weights, weights)));
     let mut new = Layout { weights: weights.to_vec(), wanted: now, ..Layout::default() };
-    let lead = if account.totals.moves == 0 { HEAD_START } else { 100 };
     new.work = ways().map(|(l, cost)| l.work + padded(cost).part(lead, 100)).min().unwrap_or_default();
     if let Some((from, cost)) = ways().min_by_key(|(l, cost)| l.best + *cost) {
         (new.best, new.trail) = (from.best + cost, from.trail.clone());

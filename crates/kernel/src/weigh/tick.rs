@@ -4,7 +4,7 @@ use super::account::Arrival;
 use super::feasible::{Bar, Feasible, Proposal, Subject};
 use super::forecast::{self, Outlook, SCALE};
 use super::moves::{Moves, gains, share};
-use super::rule::{Choice, Round, Task};
+use super::rule::{Choice, HEAD_START, Round, Task};
 use super::{Costing, Scales, Weighing, account, weights};
 use crate::failback::is_displaced;
 use crate::ledger::pinned;
@@ -117,7 +117,7 @@ impl Tick<'_> {
             reserve(scales, subject, &ruling.goal);
         }
         let (g, first) = (scales.g, subject.splits[0]);
-        let to = account::want(account, &subject.costing, &subject.standing, self.now);
+        let to = account::want(account, &subject.costing, &subject.standing, self.now, 100);
         let lost = |w: Weight| is_displaced(g, first, w.region) || pinned(g.place(first, w.region));
         let (ruled, passing) = (ruled(scales, subject), is_passing(scales, subject));
         let fled = ruled.is_none() && gains(&subject.standing, &account.layouts[account.at].weights).any(lost);
@@ -189,9 +189,10 @@ impl Tick<'_> {
 
     /// The layouts that are weighed: every region that can carry alone, and what the solver proposed.
     fn gather(&self, subject: &Subject, account: &mut Account, feasible: &Feasible) {
+        let lead = if account.totals.moves == 0 { HEAD_START } else { 100 };
         let mut offer = |weights: &[Weight]| {
             if feasible.admits(weights, Bps::ZERO) {
-                account::want(account, &subject.costing, weights, self.now);
+                account::want(account, &subject.costing, weights, self.now, lead);
             }
         };
         (0..feasible.room.len()).for_each(|r| offer(&[Weight { region: r.into(), share: Bps::FULL }]));
