@@ -1,3 +1,5 @@
+//! Traces as they come, and their faults.
+
 use crate::shipped;
 use tidegate_backtest::{Against, Error, Options, Traces, backtest, money};
 use tidegate_domain::Millis;

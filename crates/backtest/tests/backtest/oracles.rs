@@ -1,3 +1,5 @@
+//! Oracles against brute force, and baselines against their rules.
+
 use crate::TICK;
 use rand::RngExt;
 use tidegate_backtest::baseline::Baseline;

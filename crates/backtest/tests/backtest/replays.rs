@@ -1,3 +1,5 @@
+//! The controller in whole cases: its bill, and what must not change it.
+
 use crate::{TICK, allowing, cases, edited, shipped, study, traces};
 use tidegate_backtest::case::Case;
 use tidegate_backtest::replay::replay;
