@@ -26,14 +26,15 @@ pub(super) fn open(subject: &Subject) -> Account {
 }
 
 /// Finds a layout, or lets it join as if it had just been moved to in the best way. Layouts stay sorted by their weights.
-pub(super) fn want(account: &mut Account, costing: &Costing, weights: &[Weight], now: Millis) -> usize {
+/// The work function counts `lead` per cent of that move.
+pub(super) fn want(account: &mut Account, costing: &Costing, weights: &[Weight], now: Millis, lead: u64) -> usize {
     if let Ok(at) = account.layouts.binary_search_by(|l| l.weights.as_slice().cmp(weights)) {
         account.layouts[at].wanted = now;
         return at;
     }
     let ways = || account.layouts.iter().map(|l| (l, distance(costing, &l.weights, weights)));
     let mut new = Layout { weights: weights.to_vec(), wanted: now, ..Layout::default() };
-    new.work = ways().map(|(l, cost)| l.work + padded(cost)).min().unwrap_or_default();
+    new.work = ways().map(|(l, cost)| l.work + padded(cost).part(lead, 100)).min().unwrap_or_default();
     if let Some((from, cost)) = ways().min_by_key(|(l, cost)| l.best + *cost) {
         (new.best, new.trail) = (from.best + cost, from.trail.clone());
         walk(&mut new.trail, &from.weights, weights, now);

@@ -15,6 +15,8 @@ const EVIDENCE: u64 = 115;
 const REGRET: u64 = 45;
 /// What counts against a layout whose spot machines are not to be had now.
 const UNAVAILABLE: u64 = 20;
+/// The lead with which the first layout starts: no price chose it. With [`REGRET`] it makes one move, as in ski rental.
+pub(super) const HEAD_START: u64 = 100 - REGRET;
 /// A saving is told over so many quarters of an hour at least, and over a stay of so many at most.
 const HORIZON: (u64, u64) = (16, 256);
 /// Of a layout that is not feasible.
