@@ -196,6 +196,7 @@ pub fn restore(mut input: impl Read + Seek, store: &dyn Store, now: Wall) -> Res
             Ok(store.txn(Txn::of(puts)).map(|_| ())?)
         }
     })?;
+    lift_starts(store, now - head.at)?;
     lift(store, head, now)
 }
 
@@ -252,6 +253,16 @@ fn lifted(counter: u64, made: Wall, now: Wall) -> u64 {
     // A clock that was set back must not take the counters along.
     let ticks = u64::try_from(made.max(now).0).unwrap_or(0) / TICK.0;
     ticks.max(counter + 1)
+}
+
+/// Lifts the number of each server's last start by the backup's age. Two restores of one backup would else number the next start
+/// alike, and gossip takes a number once.
+fn lift_starts(store: &dyn Store, age: Millis) -> Result<(), Fault> {
+    for (key, row) in store.range(keys::START)?.1 {
+        let Ok(start) = row.value.try_into().map(u64::from_be_bytes) else { continue };
+        store.txn(Txn::of(vec![Op::put(key, start.saturating_add(age.0).to_be_bytes())]))?;
+    }
+    Ok(())
 }
 
 /// Lifts the counters, tells the journal, and takes the mark away: in one transaction.

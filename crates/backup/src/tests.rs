@@ -61,6 +61,20 @@ fn what_lasts_comes_back_and_counters_go_on_above() {
 }
 
 #[test]
+fn two_restores_of_one_backup_number_no_start_alike() {
+    let old = memory();
+    let start = |store: &Memory| persist::number_start(store, "one", |last| last.unwrap_or(0) + 100_000).unwrap();
+    start(&old);
+    let bytes = backup(&old);
+    let after = |ms| {
+        let new = memory();
+        restore(Cursor::new(&bytes), &new, HEAD.at + Millis(ms)).unwrap();
+        start(&new)
+    };
+    assert_eq!([start(&old), after(5_000), after(9_000)], [200_000, 205_000, 209_000]);
+}
+
+#[test]
 fn nothing_is_written_over_and_nothing_damaged_is_begun() {
     let (whole, full, empty) = (backup(&filled()), filled(), memory());
     let before = rows(&full);
