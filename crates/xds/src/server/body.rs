@@ -171,6 +171,9 @@ impl DeltaBody {
         if self.session.is_late() {
             return Err(Status::deadline_exceeded("no request came on the stream"));
         }
+        if self.session.is_unvouched() {
+            return Err(Status::unavailable("what is served here may be older than what you hold: ask another server"));
+        }
         let machine = self.session.deadline_in_ms().map(|ms| now + Duration::from_millis(ms));
         let Some(at) = self.closes_at.map(|(at, _)| at).into_iter().chain(machine).min() else {
             self.timer = None;

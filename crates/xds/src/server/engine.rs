@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::admission::{Admission, Observer};
 use super::body::AdsService;
@@ -39,6 +39,8 @@ pub struct Limits {
     pub streams_max: usize,
     /// How long a new stream may wait with its first request, in milliseconds.
     pub first_request_ms: u64,
+    /// How long a stream waits for [`Engine::vouch`], in milliseconds.
+    pub doubt_ms: u64,
     /// Nodes that have gone and are still listed.
     pub gone_nodes_max: usize,
 }
@@ -55,6 +57,7 @@ impl Default for Limits {
             removal_grace_ms: 250,
             streams_max: 20_000,
             first_request_ms: 10_000,
+            doubt_ms: 1_000,
             gone_nodes_max: 1_024,
         }
     }
@@ -157,11 +160,22 @@ pub struct Elsewhere {
     pub lasts: bool,
 }
 
+/// A bound on what clients can have been told elsewhere.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Vouched {
+    /// It holds for the streams up to this number.
+    pub streams: u64,
+    /// When these had opened, no server had published a generation above this.
+    pub tag: u64,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Signal {
     pub(crate) seq: u64,
     pub(crate) draining: Option<Duration>,
     elsewhere: Elsewhere,
+    /// None: this is the only server.
+    vouched: Option<Vouched>,
     /// Streams up to this number are to go where something newer is served; 0: none.
     pub(crate) leaves: u64,
     /// When that was said.
@@ -176,6 +190,8 @@ pub(crate) struct Shared {
     pub(crate) current: ArcSwapOption<Published>,
     pub(crate) signal: watch::Sender<Signal>,
     pub(crate) book: StatusBook,
+    /// A stream waits to be vouched for.
+    pub(crate) doubt: Notify,
     publishing: Mutex<()>,
     streams: AtomicU64,
     /// Streams open now.
@@ -193,6 +209,11 @@ impl Shared {
 
     pub(crate) fn draining(&self) -> bool {
         self.signal.borrow().draining.is_some()
+    }
+
+    /// Whether generation `tag` is known to be no older than what the client of `stream` came with.
+    pub(crate) fn is_vouched(&self, stream: u64, tag: u64) -> bool {
+        self.signal.borrow().vouched.is_none_or(|vouched| stream <= vouched.streams && vouched.tag <= tag)
     }
 
     /// What is served elsewhere, if it is newer than what is published here.
@@ -224,6 +245,7 @@ impl Engine {
             current: ArcSwapOption::empty(),
             signal: watch::Sender::new(Signal::default()),
             book: StatusBook::default(),
+            doubt: Notify::new(),
             publishing: Mutex::new(()),
             streams: AtomicU64::new(0),
             open: AtomicUsize::new(0),
@@ -339,6 +361,18 @@ impl Engine {
             (s.elsewhere, s.leaves, s.leaves_ms) = (served, leaves, at);
             news
         });
+    }
+
+    /// From the first call on, a client that comes with other content than is published here is told nothing until it is vouched
+    /// for: hashes do not say which is newer, and Envoy takes whatever it is sent. After [`Limits::doubt_ms`] it is sent on.
+    pub fn vouch(&self, vouched: Vouched) {
+        self.shared.signal.send_modify(|s| s.vouched = Some(vouched));
+    }
+
+    /// Returns when a client waits for [`Self::vouch`], with the number of the newest stream. For one caller.
+    pub async fn doubted(&self) -> u64 {
+        self.shared.doubt.notified().await;
+        self.shared.streams.load(Ordering::Relaxed)
     }
 
     /// Ends the open streams of these numbers, spread evenly over `spread`: other servers have fewer. Each call replaces the one before:

@@ -188,6 +188,19 @@ impl StreamMachine {
         Ok(self.take_answer(type_url, request))
     }
 
+    /// The generation that it serves.
+    pub(crate) fn tag(&self) -> u64 {
+        self.published.tag
+    }
+
+    /// Whether the client says that it holds something that is not published so.
+    pub(crate) fn differs(&self, request: &DeltaDiscoveryRequest) -> bool {
+        let Some(type_url) = TypeUrl::parse(&request.type_url) else { return false };
+        let table = &self.published.snapshot.variants[&self.variant][type_url.index()];
+        let mut held = request.initial_resource_versions.iter();
+        held.any(|(name, version)| table.position(name).is_none_or(|at| !table.resources[at].is_version(version)))
+    }
+
     fn spend_token(&mut self, now_ms: u64) -> Result<(), StreamRefusal> {
         let limits = &self.limits;
         let earned = now_ms.saturating_sub(self.tokens_at_ms).saturating_mul(u64::from(limits.requests_per_second));

@@ -25,7 +25,7 @@ pub use admission::{
     AckEvent, Admission, AdmitAll, ChannelObserver, Denied, Event, NackEvent, NoObserver, NodeInfo, Observer, PeerInfo,
 };
 pub use body::AdsService;
-pub use engine::{Clock, Elsewhere, Engine, EngineConfig, Limits, Progress, PublishError, TokioClock};
+pub use engine::{Clock, Elsewhere, Engine, EngineConfig, Limits, Progress, PublishError, TokioClock, Vouched};
 pub use machine::{Answer, StreamMachine, StreamRefusal};
 pub use resource::{Resource, ResourceError};
 pub use snapshot::{Published, Snapshot, SnapshotBuilder, Variant};

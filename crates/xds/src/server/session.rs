@@ -49,6 +49,8 @@ pub(crate) struct Session {
     admitted: Option<Box<Admitted>>,
     /// The client came with resources of an earlier stream.
     brings: bool,
+    /// They may be newer than what is published here: until then it waits to be vouched for.
+    doubted_until_ms: Option<u64>,
     _slot: Slot,
 }
 
@@ -56,7 +58,7 @@ impl Session {
     pub(crate) fn new(shared: Arc<Shared>, peer: PeerInfo) -> Result<Self, StreamRefusal> {
         let _slot = Slot::take(&shared)?;
         let (stream, opened_ms) = (shared.next_stream(), shared.now_ms());
-        Ok(Self { shared, peer, stream, opened_ms, admitted: None, brings: false, _slot })
+        Ok(Self { shared, peer, stream, opened_ms, admitted: None, brings: false, doubted_until_ms: None, _slot })
     }
 
     pub(crate) fn on_request(&mut self, request: &DeltaDiscoveryRequest) -> Result<(), StreamRefusal> {
@@ -73,6 +75,14 @@ impl Session {
             return Err(StreamRefusal::InvalidArgument("node.id changed on an open stream".into()));
         }
         let answer = admitted.machine.on_request(request, now_ms)?;
+        let machine = &admitted.machine;
+        if self.doubted_until_ms.is_none()
+            && machine.differs(request)
+            && !self.shared.is_vouched(self.stream, machine.tag())
+        {
+            self.doubted_until_ms = Some(now_ms.saturating_add(self.shared.config.limits.doubt_ms));
+            self.shared.doubt.notify_one();
+        }
         if let Some(answer) = answer {
             note_answer(&self.shared, &admitted.book, answer, now_ms);
         }
@@ -113,6 +123,7 @@ impl Session {
                 let served = published.snapshot.served(&admitted.book.node.id, &admitted.variant);
                 admitted.machine.on_published(&published, served)?;
                 admitted.book.serve(served);
+                self.doubted_until_ms.take_if(|_| self.shared.is_vouched(self.stream, admitted.machine.tag()));
                 Ok(())
             }
             _ => Ok(()),
@@ -127,7 +138,7 @@ impl Session {
 
     pub(crate) fn next_response(&mut self) -> Option<Response> {
         let now_ms = self.shared.now_ms();
-        if self.brings && self.shared.newer().is_some() {
+        if self.doubted_until_ms.is_some() || (self.brings && self.shared.newer().is_some()) {
             return None;
         }
         let admitted = self.admitted.as_mut()?;
@@ -147,11 +158,11 @@ impl Session {
         response
     }
 
-    /// Milliseconds until `next_response`, or [`Session::is_late`], must be asked again.
+    /// Milliseconds until `next_response`, [`Session::is_late`] or [`Session::is_unvouched`] must be asked again.
     pub(crate) fn deadline_in_ms(&self) -> Option<u64> {
         let now_ms = self.shared.now_ms();
         let at = match &self.admitted {
-            Some(admitted) => admitted.machine.deadline_ms(now_ms)?,
+            Some(admitted) => self.doubted_until_ms.or_else(|| admitted.machine.deadline_ms(now_ms))?,
             None => self.first_request_by_ms(),
         };
         Some(at.saturating_sub(now_ms))
@@ -159,6 +170,11 @@ impl Session {
 
     fn first_request_by_ms(&self) -> u64 {
         self.opened_ms.saturating_add(self.shared.config.limits.first_request_ms)
+    }
+
+    /// It has waited in vain to be vouched for.
+    pub(crate) fn is_unvouched(&self) -> bool {
+        self.doubted_until_ms.is_some_and(|until| until <= self.shared.now_ms())
     }
 
     /// It has not said who it is, and its time for that is over.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tidegate_xds::TypeUrl::{self, Cds, Eds};
 use tidegate_xds::client::{AdsClient, ClientConfig, ClientError, ClientEvent, NodeIdentity, Update};
-use tidegate_xds::server::Elsewhere;
+use tidegate_xds::server::{Elsewhere, Vouched};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -186,6 +186,27 @@ async fn a_server_that_is_behind_tells_nothing_older_and_sends_its_clients_on() 
     until("nobody is left", || one.engine.connected() == 0).await;
     one.engine.elsewhere(Elsewhere { tag: 2, lasts: false });
     until("they are taken again", || one.engine.connected() == 2).await;
+}
+
+#[tokio::test]
+async fn who_holds_something_else_is_told_nothing_until_the_server_knows_itself_current() {
+    let one = server(&[(Cds, "a", "old")]).await;
+    one.engine.vouch(Vouched::default());
+    let holding = |content: &str| {
+        let mut config = client_config(&[&one], content);
+        config.known = [(Cds, [("a".to_owned(), version(content))].into())].into();
+        AdsClient::spawn(config).unwrap()
+    };
+    let (_client, mut same, _task) = holding("old");
+    assert!(update(&mut same).await.added.is_empty(), "who holds the same does not wait");
+    let (_client, mut other, _task) = holding("new");
+    assert!(matches!(next(&mut other).await, ClientEvent::Connected { .. }));
+    one.engine.vouch(Vouched { streams: one.engine.doubted().await, tag: 2 });
+    let sent_on = next(&mut other).await;
+    assert!(matches!(&sent_on, ClientEvent::Disconnected { reason, .. } if reason.contains("older")), "{sent_on:?}");
+    one.engine.vouch(Vouched { streams: one.engine.doubted().await, tag: 2 });
+    one.engine.publish(snapshot(&[(Cds, "a", "newest")]), 2).unwrap();
+    assert_eq!(added(&update(&mut other).await), [("a", &b"newest"[..])]);
 }
 
 #[tokio::test]
