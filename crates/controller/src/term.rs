@@ -71,6 +71,8 @@ pub(crate) enum Part {
         listens: Mono,
         /// Its last beat said that it hears too few of them.
         yields: bool,
+        /// Its last beat got no answer.
+        unanswered: bool,
     },
 }
 
@@ -192,14 +194,15 @@ impl Controller {
                 let seen = Claim { row: silent.then_some(revision), above: self.term_seen };
                 self.out.push(Effect::Lead { seen, me: me.clone() });
             }
-            Part::Drives { me, next, asked, listens, yields } => {
+            Part::Drives { me, next, asked, listens, yields, unanswered } => {
                 if Asked::waits(*asked, now) || *next > now.mono {
                     return;
                 }
                 *next = now.mono + BEAT;
                 *asked = Some(Asked { number, at: now.mono });
                 *yields = !hears && *listens <= now.mono;
-                let (me, yields) = (me.clone(), *yields);
+                // This one too may be kept without an answer, and would have whoever waits for a silence begin anew.
+                let (me, yields) = (me.clone(), std::mem::replace(unanswered, true) || *yields);
                 let row = self.row(&me, yields);
                 self.out.push(Effect::Beat { number, row });
             }
@@ -259,7 +262,7 @@ impl Controller {
                 let (me, bare) = (std::mem::take(me), loaded.committed.is_none());
                 let (who, listens) = (me.name.clone(), now.mono + QUIET);
                 // Whoever drives serves no trial that another one led: it is taken back below.
-                self.part = Part::Drives { me, next: now.mono, asked: None, listens, yields: false };
+                self.part = Part::Drives { me, next: now.mono, asked: None, listens, yields: false, unanswered: false };
                 let gone = self.stand(*loaded, now);
                 if bare {
                     // An empty store knows nothing of what edges were told: the next cycle writes all of it, and what people asked for.
@@ -281,7 +284,8 @@ impl Controller {
 
     /// The answer to a beat. A driver that has nothing to write learns from it how its store does.
     pub(crate) fn beaten(&mut self, number: u64, answer: &Stored, now: Now) {
-        let Part::Drives { asked, next, .. } = &mut self.part else { return };
+        let Part::Drives { asked, next, unanswered, .. } = &mut self.part else { return };
+        *unanswered &= matches!(answer, Stored::Unavailable { .. });
         if let Some(beat) = asked.take_if(|a| a.number == number)
             && matches!(answer, Stored::Unavailable { .. })
         {

@@ -398,6 +398,19 @@ fn a_driver_without_answers_of_the_store_is_followed_though_its_beats_get_there(
     assert!(cell.terms == 2 && cell.drivers() != [first], "{} terms", cell.terms);
 }
 
+#[test]
+fn a_beat_after_one_without_an_answer_holds_nobody_up() {
+    for phase in 0..6 {
+        let mut cell = settled();
+        let first = cell.drivers()[0];
+        (0..SERVERS).filter(|i| *i != first).for_each(|i| cell.kill(i));
+        cell.servers[first].way = Way::Deaf;
+        cell.run(1_000 + phase * 500);
+        cell.start((first + 1) % SERVERS);
+        cell.until(2_000, "one silence is enough", |cell| cell.terms == 2);
+    }
+}
+
 /// A driver whose gossip is cut sees no outage; another does. Where nobody hears the probers nothing changes hands.
 #[test]
 fn a_driver_that_hears_no_prober_hands_over_to_one_that_does() {
