@@ -53,7 +53,6 @@ pub(crate) fn known(database: &Database, fleet: &Fleet, mask: &Mask, verdicts: &
             health: region.map_or(Health::Unknown, |region| place(fleet, verdicts, region)),
             // Where no load is known each member suffices.
             capacity: database.load.map_or(Some(MilliRps(0)), |_| member.capacity),
-            destroyed: false,
         })
     });
     let load = Some(database.load.unwrap_or_default());

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use tidegate_domain::{Health, Incarnation, Jurisdiction, MemberId, MilliRps, Millis, Mono, Record, Sample, Wall};
 use tidegate_kernel::promote::{
-    Answer, BreakGlass, Facts, Limits, MemberFacts, Proxies, Question, Signs, Standing, Step, Times, Watch, verdict,
+    Answer, Facts, Limits, MemberFacts, Proxies, Question, Signs, Standing, Step, Times, Watch, verdict,
 };
 
 /// Whoever has not read the record for so long has seen no renewals either, and begins to wait for one anew.
@@ -25,8 +25,6 @@ pub struct Seen {
     pub health: Health,
     /// What it can carry.
     pub capacity: Option<MilliRps>,
-    /// A person vouches that it is gone and never comes back as it was.
-    pub destroyed: bool,
 }
 
 /// What a driver is told from outside: by the configuration, the verdicts, the proxies and people.
@@ -38,8 +36,6 @@ pub struct Known {
     pub load: Option<MilliRps>,
     /// What proxies confirmed.
     pub proxies: Proxies,
-    /// The loss that a person accepts.
-    pub glass: Option<BreakGlass>,
     /// People have switched safety moves off.
     pub paused: bool,
 }
@@ -59,6 +55,8 @@ struct Renewal {
     of: Option<MemberId>,
     said: Option<Sample>,
     read: Mono,
+    /// Its agent did not answer then.
+    out_of_reach: bool,
 }
 
 /// One database's driver.
@@ -96,7 +94,8 @@ impl Driver {
         self.read = now;
         let (of, said) = (record.primary, record.sample);
         if self.renewal.is_none_or(|last| (last.of, last.said) != (of, said)) {
-            self.renewal = Some(Renewal { of, said, read: now });
+            let out_of_reach = of.is_some_and(|primary| self.unanswered.contains_key(&primary));
+            self.renewal = Some(Renewal { of, said, read: now, out_of_reach });
         }
     }
 
@@ -141,8 +140,12 @@ impl Driver {
         let without = self.answer(member).filter(|answer| !answer.leased);
         let unleased = without.map_or(Millis(0), |a| a.asked.since(self.awake.max(renewed.unwrap_or_default())));
         // The old primary holds every write. While its agent answers, a place that looks bad only puts it behind the others.
-        let place = if record.primary == Some(member) && place != Health::Healthy { Health::Degraded } else { place };
-        verdict(place, Signs { serves, unanswered, silent, unleased })
+        // So does having been lost, where standbys hold every write too: what made its commits hang may well come back.
+        let lost = record.heir.is_none() && record.sync.quorum > 0;
+        let place =
+            if record.primary == Some(member) && (lost || place != Health::Healthy) { Health::Degraded } else { place };
+        let out_of_reach = self.renewal.is_some_and(|renewal| renewal.out_of_reach);
+        verdict(place, Signs { serves, unanswered, silent, out_of_reach, unleased })
     }
 
     /// The next step, or none.
@@ -162,20 +165,21 @@ impl Driver {
     ) -> T {
         let members: Vec<MemberFacts> = known.members.iter().map(|seen| self.facts(record, *seen, now)).collect();
         let alive = self.alive();
-        let Known { members: _, load, proxies, glass, paused } = known;
+        let Known { members: _, load, proxies, paused } = known;
         // Where no proxy is configured there is nobody to wait for.
         let proxies = if proxies.all == 0 { Proxies { stamp: record.stamp, ..*proxies } } else { *proxies };
-        let facts = Facts { store, members: &members, load: *load, alive, proxies, glass: *glass, paused: *paused };
+        // A break-glass, and that a member is destroyed, come with a wish and count for it alone.
+        let facts = Facts { store, members: &members, load: *load, alive, proxies, glass: None, paused: *paused };
         let watch = self.watch.unwrap_or_else(|| Watch::begin(record, store, now));
         ask(Question::new(record, watch, &facts, &self.times, &self.limits, now))
     }
 
     fn facts(&self, record: &Record, seen: Seen, now: Mono) -> MemberFacts {
-        let Seen { id, place, permitted, health, capacity, destroyed } = seen;
+        let Seen { id, place, permitted, health, capacity } = seen;
         let (answer, health) = (self.answer(id), self.health(record, id, health, now));
         let silent: Millis = now.since(answer.map_or(self.begun, |answer| answer.heard));
         let stopped = self.heard.get(&id).and_then(|heard| heard.stopped);
-        MemberFacts { id, place, permitted, health, capacity, silent, destroyed, answer, stopped }
+        MemberFacts { id, place, permitted, health, capacity, silent, destroyed: false, answer, stopped }
     }
 }
 
@@ -211,6 +215,15 @@ mod tests {
     }
 
     #[test]
+    fn a_lost_primary_that_is_back_comes_last_unless_it_alone_holds_every_write() {
+        let driver = Driver::new(Times::DEFAULT, Limits::DEFAULT, Mono(0));
+        let old = |record: Record| driver.health(&record, MemberId(0), Health::Healthy, Mono(0));
+        assert_eq!(old(fencing()), Health::Degraded);
+        assert_eq!(old(Record { sync: SyncMode::default(), ..fencing() }), Health::Healthy);
+        assert_eq!(old(Record { heir: Some(B), ..fencing() }), Health::Healthy, "it was not lost");
+    }
+
+    #[test]
     fn whoever_takes_over_waits_anew() {
         let (record, known, wait) = (fencing(), Known::default(), Times::DEFAULT.wait());
         let mut driver = Driver::new(Times::DEFAULT, Limits::DEFAULT, Mono(0));
@@ -233,7 +246,6 @@ mod tests {
             permitted: true,
             health: Health::Healthy,
             capacity: None,
-            destroyed: false,
         };
         let mut driver = Driver::new(Times::DEFAULT, Limits::DEFAULT, Mono(0));
         let now = Mono(0) + Millis(20_000);

@@ -166,7 +166,6 @@ impl World {
                 permitted: !forbidden || self.mutation == Some(Mutation::NoResidency),
                 health: Health::Healthy,
                 capacity: Some(MilliRps(0)),
-                destroyed: false,
             })
         };
         let members = (0..self.members.len()).filter(|member| self.is_configured(*member)).filter_map(seen).collect();
