@@ -41,7 +41,7 @@ pub(crate) struct Terms {
     gaps: Vec<Gap>,
     /// The last of these lasts.
     idle: bool,
-    /// For tests of the checks: edges take whatever they are offered.
+    /// For tests of the checks: servers doubt nothing, and edges take whatever they are offered.
     pub(crate) credulous: bool,
 }
 

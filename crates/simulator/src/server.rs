@@ -14,7 +14,7 @@ use tidegate_controller::{Candidate, Claim, Controller, Effect, Head, Identity, 
 use tidegate_peers::Behind;
 use tidegate_record::{BlobHash, Driver};
 use tidegate_store::Store;
-use tidegate_xds::server::Elsewhere;
+use tidegate_xds::server::{Elsewhere, Vouched};
 
 pub(crate) struct Server {
     pub(crate) controller: Controller,
@@ -54,6 +54,8 @@ pub(crate) enum Work {
     },
     /// Reads the end of the journal after a write without an answer.
     Head { number: u64 },
+    /// Reads which generation stands, for the streams of edges up to this number.
+    Vouch { streams: u64 },
     /// Takes over.
     Lead { seen: Claim, me: Identity },
     /// Gives its sign of life.
@@ -66,7 +68,7 @@ impl Work {
         match self {
             Self::Write { term, .. } => *term,
             Self::Beat { row, .. } => Some(row.term),
-            Self::Load | Self::Look { .. } | Self::Head { .. } | Self::Lead { .. } => None,
+            Self::Load | Self::Look { .. } | Self::Head { .. } | Self::Lead { .. } | Self::Vouch { .. } => None,
         }
     }
 
@@ -89,6 +91,8 @@ impl Work {
             Self::Head { number } => {
                 Input::Head { number: *number, head: persist::head(store).unwrap_or(Head::Unreadable) }
             }
+            // The loop is told nothing of it.
+            Self::Vouch { .. } => return Ok(Vec::new()),
             Self::Lead { seen, me } => Input::Led(persist::take_over(store, *seen, me, read)),
             Self::Beat { number, row } => Input::Beaten { number: *number, answer: persist::beat(store, row) },
         };
@@ -150,6 +154,10 @@ pub(crate) struct Shell {
     /// Whether others serve something newer, and what of that its subscribers are to know.
     pub(crate) behind: Behind,
     pub(crate) elsewhere: Elsewhere,
+    /// Counts the streams of edges; what is known of those that came with another plan, and whether one waits for more.
+    pub(crate) streams: u64,
+    pub(crate) vouched: Vouched,
+    pub(crate) doubted: bool,
 }
 
 impl Shell {

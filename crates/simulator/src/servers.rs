@@ -14,7 +14,7 @@ use crate::world::{Due, Next, World};
 use anyhow::Result;
 use rand::RngExt;
 use std::sync::Arc;
-use tidegate_controller::{Controller, Effect, Identity, Input, StoreState};
+use tidegate_controller::{Controller, Effect, Identity, Input, StoreState, persist};
 use tidegate_domain::RegionIx;
 use tidegate_store::{Changed, Reason, Store, StoreError};
 
@@ -61,6 +61,8 @@ pub(crate) enum Said {
     Look(u64),
     /// A watch says that something has changed.
     Told,
+    /// A subscriber has come with another plan than is published here.
+    Doubted,
     /// A subscriber took what was published, came, or went.
     Acked,
 }
@@ -138,6 +140,7 @@ impl World {
         let Some(call) = of.shell.calls.get_mut(&number) else { return Ok(()) };
         let steps = Steps::new(&self.shelf.store, &call.known, &call.answers);
         let done = call.work.run(&steps, &self.candidate, (&mut heads, drives));
+        let stands = matches!(call.work, Work::Vouch { .. }).then(|| persist::committed(&steps).ok()).flatten();
         if let Some(question) = steps.open() {
             call.open = Some((question, self.now));
             return self.ask(server, number);
@@ -150,6 +153,10 @@ impl World {
         }
         match work {
             Work::Load => self.loaded(server, done),
+            Work::Vouch { streams } => {
+                self.vouch(server, streams, stands.map(|plan| plan.map_or(0, |plan| plan.generation)));
+                self.settle_doubts(server)
+            }
             Work::Look { .. } => {
                 of.shell.heads = heads;
                 self.seen(server, done)
@@ -158,6 +165,21 @@ impl World {
                 done.into_iter().flatten().try_for_each(|input| self.feed(server, input))
             }
         }
+    }
+
+    /// Asks the store for all edges that wait, one question at a time; not one that is known to be away.
+    fn settle_doubts(&mut self, server: usize) -> Result<()> {
+        let shell = &mut self.servers[server].shell;
+        let asks = shell.calls.values().any(|call| matches!(call.work, Work::Vouch { .. }));
+        if asks || !std::mem::take(&mut shell.doubted) {
+            return Ok(());
+        }
+        let streams = shell.streams;
+        if shell.away {
+            self.vouch(server, streams, None);
+            return Ok(());
+        }
+        self.work(server, Work::Vouch { streams })
     }
 
     fn loaded(&mut self, server: usize, done: Result<Vec<Input>, String>) -> Result<()> {
@@ -234,6 +256,7 @@ impl World {
                 let shell = &self.servers[server].shell;
                 if shell.looks || shell.looked != number { Ok(()) } else { self.look_at_store(server) }
             }
+            Said::Doubted => self.settle_doubts(server),
             Said::Told => self.look_at_store(server),
             Said::Acked => match self.progress(server) {
                 Some(progress) => self.feed(server, progress),

@@ -18,6 +18,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use tidegate_controller::{Input, LoadIn};
 use tidegate_domain::{Fleet, GroupIx, Plan};
+use tidegate_xds::server::{Limits, Vouched};
 
 /// An attempt to connect that nobody answers.
 const CONNECT: Nanos = SECOND;
@@ -58,6 +59,8 @@ enum News {
     Closed,
     /// The server has said nothing for too long, since the silence of this number.
     Silent(u64),
+    /// It has waited for as long as it may to be vouched for.
+    Unvouched,
     Offered(Offer),
 }
 
@@ -72,6 +75,8 @@ pub(crate) struct Subscriber {
     life: Option<u64>,
     /// Whether anything came over it.
     served: bool,
+    /// The number of its stream at the server, while it waits to be vouched for.
+    doubted: Option<u64>,
     /// Silences of its server are counted; whether one lasts.
     silences: u64,
     silent: bool,
@@ -99,6 +104,7 @@ pub(crate) fn all(fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Vec<Subscr
             attempt: 0,
             life: None,
             served: false,
+            doubted: None,
             silences: 0,
             silent: false,
             failed: 0,
@@ -165,12 +171,14 @@ impl World {
             News::Try => self.connect(edge),
             News::Failed | News::Closed => self.leave(edge),
             News::Silent(number) if of.silent && of.silences == number => self.leave(edge),
-            News::Silent(_) => {}
+            News::Unvouched if of.doubted.is_some() && !of.silent => self.leave(edge),
+            News::Silent(_) | News::Unvouched => {}
             News::Opened => {
                 let server = of.server();
                 let life = self.life(self.server_at() + server);
                 let of = &mut self.subscribers[edge];
                 (of.life, of.served) = (Some(life), false);
+                self.doubt(edge);
                 self.offer(edge);
                 self.notice();
             }
@@ -178,12 +186,46 @@ impl World {
         }
     }
 
+    /// An edge that comes with another plan than its server's waits until that is known to be no older.
+    fn doubt(&mut self, edge: usize) {
+        let of = &mut self.subscribers[edge];
+        let server = of.server();
+        let shell = &mut self.servers[server].shell;
+        shell.streams += 1;
+        let differs =
+            of.uses.as_ref().is_some_and(|uses| shell.published.as_ref().is_none_or(|own| own.plan != uses.plan));
+        of.doubted = (differs && !self.watch.terms.credulous).then_some(shell.streams);
+        if of.doubted.is_some() {
+            shell.doubted = true;
+            self.send(0, self.server_at() + server, Next::Said(Said::Doubted));
+            self.reach(Limits::default().doubt_ms * MILLI, edge, News::Unvouched);
+        }
+    }
+
+    /// A server has heard which generation `stands` in the store; without that it goes by the others, if it hears most.
+    pub(crate) fn vouch(&mut self, server: usize, streams: u64, stands: Option<u64>) {
+        let heard = (0..self.servers.len()).filter(|other| *other == server || self.hears(server, *other));
+        let served: Vec<u64> =
+            heard.map(|s| self.servers[s].shell.published.as_ref().map_or(0, |p| p.held.generation)).collect();
+        let by_most = served.iter().copied().max().filter(|_| served.len() * 2 > self.servers.len());
+        let Some(tag) = stands.or(by_most) else { return };
+        self.servers[server].shell.vouched = Vouched { streams, tag };
+        for edge in 0..self.subscribers.len() {
+            let of = &self.subscribers[edge];
+            if of.doubted.is_some() && of.life.is_some() && of.server() == server && !of.silent {
+                self.offer(edge);
+            }
+        }
+    }
+
     /// The server of an edge tells it what it has published last. One that knows of something newer tells it to those alone who have
     /// nothing.
     fn offer(&mut self, edge: usize) {
-        let of = &self.subscribers[edge];
+        let of = &mut self.subscribers[edge];
         let shell = &self.servers[of.server()].shell;
-        if of.uses.is_some() && shell.is_behind() {
+        let current = shell.published.as_ref().is_some_and(|own| shell.vouched.tag <= own.held.generation);
+        of.doubted.take_if(|stream| *stream <= shell.vouched.streams && current);
+        if of.doubted.is_some() || (of.uses.is_some() && shell.is_behind()) {
             return;
         }
         if let Some(offer) = shell.published.clone() {
@@ -256,7 +298,8 @@ impl World {
         let (now, of) = (self.now, &mut self.subscribers[edge]);
         let used = of.uses.as_ref().map(|o| o.held);
         if !self.watch.terms.credulous && used.is_some_and(|used| offer.held.generation < used.generation) {
-            self.watch.terms.older += 1;
+            // The same plan under an older number changes nothing at any proxy.
+            self.watch.terms.older += u64::from(of.uses.as_ref().is_some_and(|uses| uses.plan != offer.plan));
             of.served = false;
             return self.leave(edge);
         }
@@ -332,6 +375,9 @@ impl World {
                 (true, false) => {
                     self.subscribers[edge].silent = false;
                     self.offer(edge);
+                    if self.subscribers[edge].doubted.is_some() {
+                        self.reach(WAY, edge, News::Unvouched);
+                    }
                 }
                 (false, true) => {
                     let after = self.rng.random_range(SILENT);

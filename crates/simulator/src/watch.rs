@@ -139,7 +139,7 @@ pub(crate) struct Watch {
     pub(crate) requests: Requests,
     pub(crate) published: Option<Stamp>,
     pub(crate) paced: Paced,
-    losses: Vec<Loss>,
+    pub(crate) losses: Vec<Loss>,
     deaths: Vec<Death>,
     /// Moments at which a split was healed, and when everybody had everybody again.
     pub(crate) heals: Vec<(Nanos, Option<Nanos>)>,
@@ -537,7 +537,14 @@ impl Watch {
             };
             late(e.verdict_within.map(|l| l.0).filter(|_| loss.told), loss.verdict, "its verdict came after");
             let served = loss.moved.map(|at| at - loss.unserved);
-            late(e.moved_within.map(|l| l.0), served, "with a server that could act its weight was gone after");
+            // Weight that never went is late only if a server could act for that long before the loss ended.
+            let had_time =
+                |limit: &Nanos| served.is_some() || loss.to.saturating_sub(loss.from + loss.unserved) >= *limit;
+            late(
+                e.moved_within.map(|l| l.0).filter(had_time),
+                served,
+                "with a server that could act its weight was gone after",
+            );
         }
         if let Some(limit) = e.member_down_within {
             let late = |l: &Lasted| l.lasted >= limit.0 && l.found.is_none_or(|after| after > limit.0);

@@ -121,7 +121,7 @@ fn i2_edges_that_take_what_is_older_trip() {
     { at: 46s, lasts: 10s, what: crash, of: server-2 }, { at: 46s, lasts: 10s, what: crash, of: server-3 }";
     let (world, said) = changed(faults, 1, |_| {});
     assert_eq!(said, "");
-    assert!(world.watch.terms.older > 0, "edges were offered what is older, and refused it");
+    assert_eq!(world.watch.terms.older, 0, "a server that cannot know itself current offers them nothing");
     let (_, said) = changed(faults, 1, |world| world.watch.terms.credulous = true);
     assert!(said.contains("I2: an edge goes from generation"), "{said}");
 }
@@ -201,4 +201,16 @@ fn a_file_with_several_servers_that_does_not_fit_says_how() {
         TEXT.replace("servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]", "server: azure/westeurope");
     let error = Scenario::parse(&alone.replace("FAULTS", ""), Path::new("several.yaml")).unwrap_err();
     assert!(format!("{error:#}").contains("spec.expect.drivenWithin: one of several `servers` drives"), "{error:#}");
+}
+
+#[test]
+fn weight_that_never_went_is_late_only_where_a_server_could_act() {
+    let down = "{ at: 40s, lasts: 12s, what: down, of: gcp/us-east4, how: refuse }";
+    let crashes = (1..=3).map(|n| format!(", {{ at: 38s, lasts: 16s, what: crash, of: server-{n} }}"));
+    let unmet = |world: &World| world.watch.unmet(&world.fleet, 0).join("; ");
+    let (world, _) = changed(&(down.to_owned() + &crashes.collect::<String>()), 1, |_| {});
+    assert!(!unmet(&world).contains("after never"), "{}", unmet(&world));
+    let (mut world, _) = changed(down, 1, |_| {});
+    world.watch.losses.iter_mut().for_each(|loss| loss.moved = None);
+    assert!(unmet(&world).contains("after never"), "{}", unmet(&world));
 }
