@@ -2,7 +2,7 @@
 //!
 //! It protects work that spans a failover. It is no fence: an old primary that is cut off knows its own epoch alone.
 
-use crate::agent::Sql;
+use crate::agent::{Spare, Sql};
 use anyhow::anyhow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -47,7 +47,7 @@ pub(crate) async fn install(flags: Flags) -> anyhow::Result<()> {
             )
         };
     }
-    let sql = Sql { run, role, names: BTreeMap::new(), quorum: 0 };
+    let sql = Sql { run, role, names: BTreeMap::new(), quorum: 0, spare: Spare::default() };
     sql.run_in(&dbname, &statements).await.map_err(|why| {
         anyhow!(
             "nothing was changed in {dbname} at {}: {why}; run this beside the primary, as PostgreSQL's user",

@@ -1,6 +1,6 @@
 //! The wiring of an agent: its parts, its doors, and what it tells.
 
-use crate::agent::{Folder, Login, Me, Parts, Running, Seals, Sql, begin};
+use crate::agent::{Folder, Login, Me, Parts, Running, Seals, Spare, Sql, begin};
 use crate::cli::{Run, Which};
 use crate::gate::{Gate, Settings, certificate};
 use crate::metrics;
@@ -131,7 +131,13 @@ async fn start(run: &Run, me: Me, identity: Option<Arc<Identity>>) -> anyhow::Re
     let names = me.database.members.iter().map(|m| (m.name.to_string(), m.id)).collect();
     let parts = Parts {
         folder: Folder { data, bin, state: run.state_dir.clone(), name: run.which.member.clone(), login },
-        sql: Sql { run: run.owned.run.clone(), role: run.role.clone(), names, quorum: me.database.quorum },
+        sql: Sql {
+            run: run.owned.run.clone(),
+            role: run.role.clone(),
+            names,
+            quorum: me.database.quorum,
+            spare: Spare::default(),
+        },
         seals: Seals::new(&run.state_dir),
         guard: run.owned.guard(),
         me: Arc::new(me),

@@ -45,6 +45,25 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
     .await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_driver_s_questions_start_no_process_at_a_standby() -> Result<()> {
+    Trial::run(Plan::default(), async |t| {
+        let standby = t.cell.members[t.standbys()[0]].superuser().await?;
+        t.undisturbed(3 * SECOND).await?;
+        let kept = "select 1 from pg_stat_activity where application_name = 'replica-agent' \
+            and query like '%from tidegate.heartbeat' and query_start > backend_start + interval '1 s'";
+        // In the midst of a question its last statement is another one.
+        for _ in 0..20 {
+            if !standby.query(kept, &[]).await?.is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(SECOND / 10).await;
+        }
+        anyhow::bail!("no connection has served two questions")
+    })
+    .await
+}
+
 #[tokio::test]
 async fn the_demo_s_stories_hold_and_their_files_give_the_same_summary() -> Result<()> {
     if !Cell::is_possible() {

@@ -17,7 +17,7 @@ mod sql;
 pub use folder::{Folder, Leader, Login};
 pub use seals::Seals;
 pub use service::Service;
-pub use sql::Sql;
+pub use sql::{Spare, Sql};
 
 use crate::clock;
 use crate::gate::Desk;

@@ -24,7 +24,7 @@ pub(super) async fn promote(sql: Sql, folder: Folder, epoch: Epoch) {
 }
 
 async fn once(sql: &Sql, folder: &Folder, epoch: Epoch) -> Result<(), Trouble> {
-    let line = sql.connect().await?;
+    let line = sql.line().await?;
     if let Some(replica) = line.replica().await? {
         let reserved = folder.reserve_timelines(replica.timeline, epoch).and_then(|()| folder.lead());
         reserved.map_err(|error| error.to_string())?;

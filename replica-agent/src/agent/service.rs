@@ -46,10 +46,7 @@ impl DatabaseAgent for Service {
             _ if word.primary => Ok(None),
             // only what is asked under a fence decides anything
             Order::Seal(_) | Order::HandOver(_) => self.sql.settled().await,
-            Order::Hear | Order::Checkpoint | Order::Promote(_) => match self.sql.connect().await {
-                Ok(line) => line.replica().await,
-                Err(why) => Err(why),
-            },
+            Order::Hear | Order::Checkpoint | Order::Promote(_) => self.sql.replica().await,
         };
         let replica = replica.unwrap_or_else(|why| {
             tracing::debug!(why, "the standby does not say how far it is");

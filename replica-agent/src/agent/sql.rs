@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tidegate_domain::{Lsn, MemberId, Members, Position, Sample, Wall};
 use tidegate_kernel::promote::Replica;
@@ -69,9 +70,22 @@ pub struct Sql {
     pub names: BTreeMap<String, MemberId>,
     /// For how many standbys a write is meant to wait.
     pub quorum: u8,
+    /// The connection that the last question left.
+    pub spare: Spare,
+}
+
+/// A connection between two questions. A new one is a new process with cold caches, and writers wait for several answers in a row.
+#[derive(Debug, Clone, Default)]
+pub struct Spare(Arc<Mutex<Option<Line>>>);
+
+impl Spare {
+    fn swap(&self, line: Option<Line>) -> Option<Line> {
+        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), line)
+    }
 }
 
 /// A connection, which ends when it is dropped.
+#[derive(Debug)]
 pub(super) struct Line {
     client: Client,
     _connection: JoinSet<()>,
@@ -114,6 +128,22 @@ impl Sql {
         self.connect_to("postgres").await
     }
 
+    /// The spare connection, or a new one. Only one that has answered all is put back.
+    pub(super) async fn line(&self) -> Result<Line, Trouble> {
+        match self.spare.swap(None).filter(|line| !line.client.is_closed()) {
+            Some(line) => Ok(line),
+            None => self.connect().await,
+        }
+    }
+
+    /// How far the standby is that runs here.
+    pub(super) async fn replica(&self) -> Result<Option<Replica>, Trouble> {
+        let line = self.line().await?;
+        let replica = line.replica().await?;
+        self.spare.swap(Some(line));
+        Ok(replica)
+    }
+
     /// Runs statements in one transaction in `database`.
     pub(crate) async fn run_in(&self, database: &str, statements: &str) -> Result<(), Trouble> {
         self.connect_to(database).await?.tell(statements).await
@@ -134,12 +164,13 @@ impl Sql {
 
     /// How far the standby is that runs here, once it grows no more.
     pub(super) async fn settled(&self) -> Result<Option<Replica>, Trouble> {
-        let line = self.connect().await?;
+        let line = self.line().await?;
         let (mut last, mut equal) = (None, 0);
         for _ in 0..READINGS {
             let recovery = line.recovery().await?;
             let next = line.replica().await?;
             if recovery == Recovery::Starves {
+                self.spare.swap(Some(line));
                 return Ok(next);
             }
             equal = if next == last { equal + 1 } else { 0 };
@@ -149,6 +180,7 @@ impl Sql {
             }
             sleep(READING).await;
         }
+        self.spare.swap(Some(line));
         // One that was started anew knows how much it holds only when it has replayed it: too low a figure would elect another.
         Ok(last.filter(|replica| replica.received >= replica.replayed))
     }
@@ -274,7 +306,7 @@ mod tests {
         assert_eq!(lsn("1/65B8A90"), Some(Lsn(0x1_065B_8A90)));
         assert_eq!(lsn("x"), None);
         let names = BTreeMap::from([("pg-b".to_owned(), B)]);
-        let sql = Sql { run: PathBuf::new(), role: String::new(), names, quorum: 1 };
+        let sql = Sql { run: PathBuf::new(), role: String::new(), names, quorum: 1, spare: Spare::default() };
         assert_eq!(sql.members(&super::super::folder::standby_names(1, &["pg-b", "else"])), Members::only(B));
         assert!(sql.members("ANY 1 (\"-\")").is_empty() && sql.members("").is_empty());
     }
