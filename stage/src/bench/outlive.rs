@@ -48,6 +48,11 @@ pub(super) async fn measured(stage: &mut Stage, options: &BenchOptions) -> anyho
             moves.extend(stage.play(&crowd, &[dead_driver()]).await?);
         }
     }
+    let both_ways = moves.iter().filter_map(|story| story.measures.servers.as_ref()?.moved_bytes).max();
+    if let Some(bytes) = both_ways.filter(|bytes| *bytes > 1_000_000) {
+        let gated = "only what the servers send is gated (decision 0109)";
+        stage.timeline.always(&format!("{MOVE}: both directions together are over 1 MB, {bytes} bytes; {gated}"));
+    }
     let mut out = rows_of(&rows, &moves);
     out.retain(|row| row.id.split_once('.').is_some_and(|(part, _)| wanted(part)));
     Ok(out)
