@@ -248,7 +248,8 @@ pub async fn watch(home: Arc<impl Home>, inputs: mpsc::Sender<Input>) {
             Err(error) => (driver_seen.into_iter().collect(), fault(&error)),
         };
         // Other words for the same are no news.
-        if discriminant(&found) != discriminant(&store) {
+        let changed = discriminant(&found) != discriminant(&store);
+        if changed {
             match &found {
                 StoreState::Well => tracing::info!("the store answers again"),
                 StoreState::Full { words } | StoreState::Unavailable { words } | StoreState::Older { words } => {
@@ -256,6 +257,9 @@ pub async fn watch(home: Arc<impl Home>, inputs: mpsc::Sender<Input>) {
                 }
             }
             store = found.clone();
+        }
+        // Whoever has lost its term takes the store for well, or has since heard of a look that failed before: it is told either way.
+        if changed || lost {
             news.insert(0, Input::Looked(found));
         }
         for input in news {
@@ -279,8 +283,6 @@ pub async fn watch(home: Arc<impl Home>, inputs: mpsc::Sender<Input>) {
             () = peers.followed.anew.notified() => {
                 heads.forget();
                 anew = true;
-                // Whoever has lost its term takes the store for well until it is told.
-                store = StoreState::Well;
             }
             () = tokio::time::sleep(LOOK) => {}
         }
