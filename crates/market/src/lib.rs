@@ -98,8 +98,11 @@ impl Market {
         let kept = dir.as_deref().and_then(books::read);
         *lock(&self.meter) = kept.as_ref().map(Meter::after).unwrap_or_default();
         self.opened.get_or_init(|| Opened { server: server.to_owned(), dir, feeds, history: settings.history });
-        if flags.signals.is_some() {
-            self.history()?;
+        // Failover must not wait for a disk of cost records. It is tried again with each record.
+        if flags.signals.is_some()
+            && let Err(error) = self.history()
+        {
+            tracing::warn!("no history is kept for now: {error:#}");
         }
         Ok((kept.map(Input::Books), batches))
     }

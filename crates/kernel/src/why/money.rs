@@ -22,8 +22,7 @@ pub fn ruling_sentence(ruling: &Ruling, fleet: &Fleet) -> String {
             let name = &fleet.regions[region.at()].name;
             return format!("a figure of {name} is stale or missing: money moves nothing until its feed answers");
         }
-        (_, None) => return "nothing else is feasible".to_owned(),
-        (Some(Stay::Best), _) => return "nothing that is feasible is cheaper".to_owned(),
+        (Some(Stay::Best), _) | (_, None) => return "nothing that is feasible is cheaper".to_owned(),
         (None, Some(e)) => return format!("{}; {}; to {to}", evidence(e, fleet), outlook(e)),
         (Some(Stay::Evidence), Some(e)) => (evidence(e, fleet), e),
         (Some(Stay::Regret(least)), Some(e)) => {

@@ -128,7 +128,7 @@ impl Remote {
         }
     }
 
-    /// The records of all servers with `from <= time < to`, by time.
+    /// This server's records with `from <= time < to`, by time. Every server books the same hours: together they would count twice.
     async fn records<T, const N: usize>(
         &self,
         names: [&str; N],
@@ -144,7 +144,8 @@ impl Remote {
             let end = to.min(start + WINDOW);
             // A second more at each end: whether a range holds its first moment depends on the version.
             let span = (end - start) / 1000 + 3;
-            let query = format!("{{__name__=~\"{}\",history=\"{}\"}}[{span}s]", names.join("|"), self.place.name);
+            let (wanted, history, server) = (names.join("|"), &self.place.name, &self.server);
+            let query = format!("{{__name__=~\"{wanted}\",history=\"{history}\",server={server:?}}}[{span}s]");
             let time = (end / 1000 + 1).to_string();
             let url = below(&self.place.query, "api/v1/query", &[("query", &query), ("time", &time), WHOLE]);
             let answer = self.reader.send(self.reader.prometheus(Method::GET, url).await?).await?.good()?;
