@@ -155,7 +155,7 @@ pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a 
         cast.start_watchers(POOL, |machine| feeds.notices_url(Kind::AzureNotices, machine)).await?;
         timeline.say(
             Icon::Note,
-            "time is real; `tidegate notice watch` runs for each machine of the pool, with a token of its own",
+            "time is real; the watcher of notices runs for each machine of the pool, with a token of its own",
         );
     }
     if let Some(cell) = &mut cell {
