@@ -84,17 +84,15 @@ impl Stand {
 #[tokio::test]
 async fn a_primary_is_stopped_within_half_a_second_once_its_agent_is_silent() -> Result<()> {
     let Some(mut stand) = Stand::new().await? else { return Ok(()) };
-    stand.order(Order::Start(Some(clock::now() + Millis(60_000)))).await?;
+    stand.order(Order::Start(Some(clock::now() + Millis(300)))).await?;
+    assert_eq!([stand.news().await?, stand.news().await?], [News::Runs, News::Stopped]);
+    // Its recovery takes as long as the disk likes.
+    stand.order(Order::Start(None)).await?;
     assert_eq!(stand.news().await?, News::Runs);
     let client = stand.client().await?;
-    stand.order(Order::Stop).await?;
-    assert_eq!(stand.news().await?, News::Stopped);
-    drop(client);
     // The deadline is the last word that this agent says; a client writes on for as long as it can.
-    let until = clock::now() + Millis(3000);
-    stand.order(Order::Start(Some(until))).await?;
-    assert_eq!(stand.news().await?, News::Runs);
-    let client = stand.client().await?;
+    let until = clock::now() + Millis(1000);
+    stand.order(Order::Allow(until)).await?;
     let mut last = clock::now();
     while client.batch_execute("insert into t values (1)").await.is_ok() {
         last = clock::now();

@@ -154,8 +154,8 @@ async fn paused_automation_sees_an_outage_says_so_and_acts_when_resumed() -> Res
     let mut stand = Stand::start().await?;
     let before = stand.splits().await?;
     stand.tidegate(&["automation", "pause", "--only", "safety", "--reason", "hands off"])?;
+    // Its prober lives: without it this small fleet soon cannot tell that the other cloud is well, and holds its weights.
     stand.one.clear();
-    stand.probers[0].kill_nine()?;
     until("the verdict has stood for two seconds", PATIENCE, || async {
         let status = stand.status().await?;
         let seen = status.unwell.iter().any(|u| u.what == "provider one" && u.health == "down" && u.for_ms > 2_000);

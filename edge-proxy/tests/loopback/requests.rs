@@ -44,6 +44,8 @@ async fn the_split_is_kept_to_the_request_and_a_reweight_loses_none() {
         let share = 800 + 200 * round;
         server.set(EU, &of::assignment(EU, &split(share, 10_000 - share), 0));
         server.publish_and_wait().await;
+        let seen = a.count() + b.count();
+        until("requests pass under each weight", || async { a.count() + b.count() > seen + 10 }).await;
     }
     stop.store(true, Ordering::Relaxed);
     let answered: u64 = clients.join_all().await.iter().sum();
