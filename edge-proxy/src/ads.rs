@@ -48,6 +48,7 @@ pub(crate) fn client_config(servers: Vec<String>, node: &str, group: &str, state
         zone: String::new(),
         user_agent: "tidegate-edge".to_owned(),
         user_agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+        features: vec![tidegate_xds::REFUSES_OLDER.to_owned()],
     };
     let mut config = ClientConfig::new(servers, identity);
     config.backoff_max = Duration::from_secs(2);

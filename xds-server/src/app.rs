@@ -146,6 +146,9 @@ impl Home for App {
     fn term(&self) -> Option<u64> {
         self.model.load().as_ref().filter(|m| m.drives).map(|m| m.term)
     }
+    fn routes_are_current(&self) -> bool {
+        self.databases.routes.are_current(&self.store)
+    }
     fn candidate(&self, documents: Vec<(String, String)>) -> anyhow::Result<Candidate> {
         let loaded = tidegate_config::load_documents(documents)
             .map_err(|faults| anyhow::anyhow!("the committed configuration cannot be read: {faults}"))?;

@@ -73,6 +73,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     });
     let app = Arc::new(App::new(flags, identity, engine, Arc::clone(&store), inputs, tokens, metrics));
     peers::tell_journal(&*app)?;
+    app.peers.ready(persist::root_of(&candidate.sources), candidate.clone());
     let seeds: Vec<_> = candidate.fleet.vantages.iter().filter_map(|v| v.gossip.parse().ok()).collect();
     let (number, Running { handle: gossip, outputs, task: gossip_task, .. }) = senses::join(&app, keys, seeds).await?;
     let (fleet_out, fleet_in) = watch::channel(None);
@@ -83,13 +84,13 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     tasks.spawn(senses::subscribers(Arc::clone(&app), subscriber_events).map(Ok));
     if app.store.is_shared() {
         tasks.spawn(peers::watch(Arc::clone(&app), app.inputs.clone()).map(Ok));
+        tasks.spawn(peers::vouch(Arc::clone(&app)).map(Ok));
         tasks.spawn(Arc::clone(&app.peers).run(number, load_out, app.inputs.clone()));
     }
     tasks.spawn(Identity::watch(app.identity.clone()).map(Ok));
     let (door, tokens) = (Arc::clone(&app), app.flags.tokens.clone().unwrap_or_default());
     tasks.spawn(tidegate_identity::follow(tokens, move |lines| door.let_in(lines)).map(Ok));
     let books = look_on(&app, &mut tasks)?;
-    app.peers.ready(persist::root_of(&candidate.sources), candidate.clone());
     let loaded = persist::load(&*store, candidate, env!("CARGO_PKG_VERSION"))?;
     app.names.start(hosts(&loaded.candidate.fleet)).await;
     let mut the_loop = Loop::new(Arc::clone(&app), groups, fleet_out);

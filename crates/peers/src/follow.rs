@@ -37,6 +37,8 @@ pub trait Home: Send + Sync + 'static {
     fn names(&self) -> &Names;
     /// The term under which it drives; none: it follows.
     fn term(&self) -> Option<u64>;
+    /// Whether it has published the writer routes that the store holds now: they change within a generation. Blocks.
+    fn routes_are_current(&self) -> bool;
     /// Makes the documents of a configuration ready: names and texts.
     ///
     /// # Errors

@@ -19,6 +19,7 @@ mod share;
 mod shell;
 #[cfg(test)]
 mod tests;
+mod vouch;
 mod wire;
 
 pub use behind::Behind;
@@ -28,3 +29,4 @@ pub use greetings::Greetings;
 pub use names::Names;
 pub use refusal::refusal;
 pub use shell::{Me, Peers};
+pub use vouch::vouch;

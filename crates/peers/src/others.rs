@@ -178,11 +178,6 @@ impl Others {
         self.heard(now).map(|(_, o)| o.generation)
     }
 
-    /// Whether this server and those that it hears are more than half of the roster.
-    pub(crate) fn hears_most(&self, now: Mono) -> bool {
-        (self.heard(now).count() + 1) * 2 > self.0.len() + 1
-    }
-
     /// The routes of databases that those serve that are heard, each with its server.
     pub(crate) fn routes(&self, now: Mono) -> Vec<(String, ToldRoute)> {
         self.heard(now).flat_map(|(name, o)| o.routes.iter().map(|route| (name.clone(), route.clone()))).collect()

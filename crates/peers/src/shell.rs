@@ -20,14 +20,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tidegate_api::present::Present;
 use tidegate_api::{EdgeLine, ServerLine};
-use tidegate_controller::{
-    Connected, Controller, EdgeHere, Identity as Named, Input, LoadIn, Now, Trial, Tried, keys, persist,
-};
+use tidegate_controller::{Connected, Controller, EdgeHere, Identity as Named, Input, LoadIn, Now, Trial, Tried, keys};
 use tidegate_identity::{Fault, Identity, Part, expect, explained, is_near, may_call, whole};
 use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
 use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldRoute};
-use tidegate_store::{Condition, HealthMode, Op, Row, Store, StoreError, Txn};
+use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn};
 use tidegate_xds::server::{Engine, NodeStatus, PeerInfo, Progress, Vouched};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -39,8 +37,6 @@ use tonic::{Request, Response, Status};
 const ROSTER: Duration = Duration::from_secs(1);
 /// Every other server is asked so often.
 const ASK: Duration = Duration::from_millis(100);
-/// Between two questions for edges that have come: each answer wakes all streams.
-const VOUCH: Duration = Duration::from_millis(50);
 /// An answer may take so long: the first one brings all edges.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The largest answer that is taken, in bytes.
@@ -233,30 +229,6 @@ impl Peers {
         }
     }
 
-    /// The newest generation that any edge can hold now; none: that is not known. Blocks.
-    ///
-    /// A plan is kept before it is published, so the store knows. While that is away the word of most servers must do.
-    fn newest(&self) -> Option<u64> {
-        if self.store.health().mode != HealthMode::Down
-            && let Ok(plan) = persist::committed(&*self.store)
-        {
-            return Some(plan.map_or(0, |plan| plan.generation));
-        }
-        let hears_most = lock(&self.others).hears_most((self.clock)().mono);
-        hears_most.then(|| self.told())
-    }
-
-    /// Finds out, for edges that have come with something else, whether this server is behind them. One answer serves all that wait.
-    async fn vouch(self: Arc<Self>) {
-        loop {
-            let (streams, me) = (self.engine.doubted().await, Arc::clone(&self));
-            if let Ok(Some(tag)) = tokio::task::spawn_blocking(move || me.newest()).await {
-                self.engine.vouch(Vouched { streams, tag });
-            }
-            tokio::time::sleep(VOUCH).await;
-        }
-    }
-
     /// Whether others serve something newer that does not come here: then probers, like edges, are better served there. Never so of a
     /// server that hears no other.
     #[must_use]
@@ -374,7 +346,6 @@ impl Peers {
         let mut asked: BTreeMap<(String, String), AbortHandle> = BTreeMap::new();
         let (mut tasks, mut beat) = (JoinSet::new(), interval(ROSTER));
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        tasks.spawn(Arc::clone(&self).vouch());
         loop {
             beat.tick().await;
             self.compare();

@@ -393,16 +393,6 @@ async fn of_two_servers_with_one_name_the_later_one_goes_and_a_restart_does_not(
     assert!((0..5).all(|_| signed(&first, 5).is_none()));
 }
 
-#[test]
-fn a_server_that_hears_only_half_vouches_for_nothing_without_its_store() {
-    assert!(Others::default().hears_most(at(0).mono), "the only server");
-    let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
-    assert!(!others.hears_most(at(0).mono));
-    others.roster(vec![(5, row("server-2")), (6, row("server-3"))], at(0).mono);
-    ask(&mut others, &mut news, 100);
-    assert!(others.hears_most(at(200).mono) && !others.hears_most(at(2_200).mono));
-}
-
 /// What docs/operations.md says of the traffic between servers.
 #[test]
 fn a_thousand_edges_cost_the_other_server_so_many_bytes_a_second() {

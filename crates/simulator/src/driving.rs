@@ -32,8 +32,6 @@ pub(crate) struct Terms {
     by: BTreeMap<u64, usize>,
     /// Writes that came under a term that was over.
     pub(crate) late: u64,
-    /// Plans that edges refused because they had a newer one.
-    pub(crate) older: u64,
     /// Since when each server could drive.
     able: Vec<Option<Nanos>>,
     /// When that was last looked at.
@@ -41,7 +39,7 @@ pub(crate) struct Terms {
     gaps: Vec<Gap>,
     /// The last of these lasts.
     idle: bool,
-    /// For tests of the checks: servers doubt nothing, and edges take whatever they are offered.
+    /// For tests of the checks: servers doubt nothing.
     pub(crate) credulous: bool,
 }
 

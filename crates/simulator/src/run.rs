@@ -65,8 +65,6 @@ pub struct Outcome {
     pub drivers: Vec<Nanos>,
     /// Writes that came to the store under a term that was over.
     pub late_writes: u64,
-    /// Plans that edges were offered though they had newer ones.
-    pub older_plans: u64,
     /// Killed probers, and after how long every member knew.
     pub deaths: Vec<Lasted>,
     /// Providers at which, or at whose watchers, the last fault had ended, and after how long all there was called well.
@@ -176,7 +174,6 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
         apis: watch.apis.troubles(),
         drivers: watch.terms.changes(),
         late_writes: watch.terms.late,
-        older_plans: watch.terms.older,
         deaths: watch.deaths(),
         again: watch.recovery.returns(),
         refilled: watch.recovery.loads(),
@@ -324,10 +321,9 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
     times(&mut out, "places that served badly or were not reached, until they carried less", lighter);
     times(&mut out, "APIs in trouble, until they were found so", found(|o| &o.apis));
     times(&mut out, "drivers lost, until another drove", found_all(|o| &o.drivers));
-    let (late, older) = (sum(|o| o.late_writes), sum(|o| o.older_plans));
-    if late + older > 0 {
-        out +=
-            &format!("\n    {late} writes came under a term that was over, {older} plans to edges that had newer ones");
+    let late = sum(|o| o.late_writes);
+    if late > 0 {
+        out += &format!("\n    {late} writes came under a term that was over");
     }
     times(&mut out, "probers killed, to the last member that knew", found(|o| &o.deaths));
     times(

@@ -61,11 +61,14 @@ pub(crate) enum Said {
     Look(u64),
     /// A watch says that something has changed.
     Told,
-    /// A subscriber has come with another plan than is published here.
+    /// A subscriber that came with a plan may be waiting.
     Doubted,
     /// A subscriber took what was published, came, or went.
     Acked,
 }
+
+/// Between two questions for edges that wait.
+const VOUCH: Nanos = 50 * MILLI;
 
 /// A question on its way, and in the hands of a member.
 #[derive(Debug)]
@@ -154,8 +157,9 @@ impl World {
         match work {
             Work::Load => self.loaded(server, done),
             Work::Vouch { streams } => {
-                self.vouch(server, streams, stands.map(|plan| plan.map_or(0, |plan| plan.generation)));
-                self.settle_doubts(server)
+                self.vouch(server, streams, stands.flatten().map(|plan| plan.generation));
+                self.send(VOUCH, self.server_at() + server, Next::Said(Said::Doubted));
+                Ok(())
             }
             Work::Look { .. } => {
                 of.shell.heads = heads;
@@ -167,7 +171,7 @@ impl World {
         }
     }
 
-    /// Asks the store for all edges that wait, one question at a time; not one that is known to be away.
+    /// Asks the store for all edges that wait, one question at a time.
     fn settle_doubts(&mut self, server: usize) -> Result<()> {
         let shell = &mut self.servers[server].shell;
         let asks = shell.calls.values().any(|call| matches!(call.work, Work::Vouch { .. }));
@@ -175,10 +179,6 @@ impl World {
             return Ok(());
         }
         let streams = shell.streams;
-        if shell.away {
-            self.vouch(server, streams, None);
-            return Ok(());
-        }
         self.work(server, Work::Vouch { streams })
     }
 

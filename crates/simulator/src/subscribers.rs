@@ -1,7 +1,7 @@
 //! Edges where there are several servers: each is subscribed to one of them, and finds another when that one is gone, silent, or
-//! tells what is older than what the edge has.
+//! cannot vouch for its plan. As an Envoy does, each takes whatever it is sent.
 //!
-//! Owns the connections. They behave as the client in `crates/xds` and the edge's own rule do, with their numbers; what is sent over
+//! Owns the connections. They behave as the client in `crates/xds` does, with its numbers; what is sent over
 //! them is the committed plan, not yet translated. Edges stand outside of all clouds, as the clients do.
 
 use crate::check::terms::{Held, goes_on};
@@ -77,6 +77,8 @@ pub(crate) struct Subscriber {
     served: bool,
     /// The number of its stream at the server, while it waits to be vouched for.
     doubted: Option<u64>,
+    /// It came with another plan than that server's, and does not wait for ever.
+    differs: bool,
     /// Silences of its server are counted; whether one lasts.
     silences: u64,
     silent: bool,
@@ -105,6 +107,7 @@ pub(crate) fn all(fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Vec<Subscr
             life: None,
             served: false,
             doubted: None,
+            differs: false,
             silences: 0,
             silent: false,
             failed: 0,
@@ -171,7 +174,7 @@ impl World {
             News::Try => self.connect(edge),
             News::Failed | News::Closed => self.leave(edge),
             News::Silent(number) if of.silent && of.silences == number => self.leave(edge),
-            News::Unvouched if of.doubted.is_some() && !of.silent => self.leave(edge),
+            News::Unvouched if of.doubted.is_some() && of.differs && !of.silent => self.leave(edge),
             News::Silent(_) | News::Unvouched => {}
             News::Opened => {
                 let server = of.server();
@@ -186,15 +189,15 @@ impl World {
         }
     }
 
-    /// An edge that comes with another plan than its server's waits until that is known to be no older.
+    /// An edge that comes with a plan waits until its server's is known to be no older.
     fn doubt(&mut self, edge: usize) {
         let of = &mut self.subscribers[edge];
         let server = of.server();
         let shell = &mut self.servers[server].shell;
         shell.streams += 1;
-        let differs =
+        of.differs =
             of.uses.as_ref().is_some_and(|uses| shell.published.as_ref().is_none_or(|own| own.plan != uses.plan));
-        of.doubted = (differs && !self.watch.terms.credulous).then_some(shell.streams);
+        of.doubted = (of.uses.is_some() && !self.watch.terms.credulous).then_some(shell.streams);
         if of.doubted.is_some() {
             shell.doubted = true;
             self.send(0, self.server_at() + server, Next::Said(Said::Doubted));
@@ -202,13 +205,12 @@ impl World {
         }
     }
 
-    /// A server has heard which generation `stands` in the store; without that it goes by the others, if it hears most.
+    /// A server has heard which generation `stands` in the store; without that it asks again.
     pub(crate) fn vouch(&mut self, server: usize, streams: u64, stands: Option<u64>) {
-        let heard = (0..self.servers.len()).filter(|other| *other == server || self.hears(server, *other));
-        let served: Vec<u64> =
-            heard.map(|s| self.servers[s].shell.published.as_ref().map_or(0, |p| p.held.generation)).collect();
-        let by_most = served.iter().copied().max().filter(|_| served.len() * 2 > self.servers.len());
-        let Some(tag) = stands.or(by_most) else { return };
+        let Some(tag) = stands else {
+            self.servers[server].shell.doubted = true;
+            return;
+        };
         self.servers[server].shell.vouched = Vouched { streams, tag };
         for edge in 0..self.subscribers.len() {
             let of = &self.subscribers[edge];
@@ -297,12 +299,6 @@ impl World {
     fn offered(&mut self, edge: usize, offer: Offer) {
         let (now, of) = (self.now, &mut self.subscribers[edge]);
         let used = of.uses.as_ref().map(|o| o.held);
-        if !self.watch.terms.credulous && used.is_some_and(|used| offer.held.generation < used.generation) {
-            // The same plan under an older number changes nothing at any proxy.
-            self.watch.terms.older += u64::from(of.uses.as_ref().is_some_and(|uses| uses.plan != offer.plan));
-            of.served = false;
-            return self.leave(edge);
-        }
         if let Err(fault) = goes_on(used, offer.held) {
             self.watch.fault(now, &fault);
         }

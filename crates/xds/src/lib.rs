@@ -15,3 +15,6 @@ pub mod server;
 mod type_url;
 
 pub use type_url::TypeUrl;
+
+/// Among `node.client_features`: the client compares generations, and takes none that is older than what it holds.
+pub const REFUSES_OLDER: &str = "tidegate.refuses_older";

@@ -20,6 +20,7 @@ use tidegate_domain::{Fleet, Members, Millis, Mono, Phase};
 use tidegate_failover::{KeptError, Ledger};
 use tidegate_kernel::promote::Proxies;
 use tidegate_proto::v1::ToldRoute;
+use tidegate_store::Store;
 use tidegate_translate::databases::{DatabaseRoute, listener_name};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::Engine;
@@ -76,6 +77,16 @@ impl Routes {
         }
     }
 
+    /// Whether no proxy can hold a newer writer route than is published here. Blocks for the store; no where that is away.
+    #[must_use]
+    pub fn are_current(&self, store: &Arc<dyn Store>) -> bool {
+        let all: Vec<_> = self.all().iter().map(|routed| (routed.database.name.clone(), routed.published)).collect();
+        all.into_iter().all(|(name, published)| {
+            let stands = kept(&Ledger::new(Arc::clone(store), name.as_str())).ok();
+            stands.zip(published).is_some_and(|(stands, (here, _))| here.turn >= stands.turn)
+        })
+    }
+
     /// Routes that are declared and cannot be served under `fleet`, a sentence for each.
     #[must_use]
     pub fn alarms(&self, fleet: &Fleet) -> Vec<String> {
@@ -116,12 +127,7 @@ impl Routes {
         ground: &Ground,
     ) -> Result<impl Future<Output = ()> + Send + use<>> {
         let ledger = Ledger::new(Arc::clone(&ground.store), database.name.as_str());
-        let target = match ledger.read() {
-            Ok(kept) => Target::of(&kept.record, kept.store),
-            // Not founded yet, or damaged: its driver says so.
-            Err(KeptError::Unknown(_) | KeptError::Record { .. }) => Target::default(),
-            Err(error) => return Err(error).with_context(|| format!("the routes of database {}", database.name)),
-        };
+        let target = kept(&ledger).with_context(|| format!("the routes of database {}", database.name))?;
         let mut all = self.all();
         let (routes, at, inputs) = (Arc::clone(self), all.len(), ground.inputs.clone());
         all.push(Routed::new(Arc::clone(database), target, awake()));
@@ -174,6 +180,16 @@ impl Routes {
             ground.peers.tell_routes(own);
             sleep(if moving { SOON } else { CALM }).await;
         }
+    }
+}
+
+/// Where the store says that routes lead. Blocks.
+fn kept(ledger: &Ledger) -> Result<Target, KeptError> {
+    match ledger.read() {
+        Ok(kept) => Ok(Target::of(&kept.record, kept.store)),
+        // Not founded yet, or damaged: its driver says so.
+        Err(KeptError::Unknown(_) | KeptError::Record { .. }) => Ok(Target::default()),
+        Err(error) => Err(error),
     }
 }
 

@@ -106,3 +106,20 @@ fn a_server_without_the_store_takes_newer_routes_from_others_and_never_older_one
     assert!(!routed.catch_up(heard(closed), Mono(0) + STALE));
     assert_eq!(routed.target, open);
 }
+
+#[test]
+fn routes_are_current_once_the_writer_of_the_store_is_published() {
+    let store: Arc<dyn tidegate_store::Store> = Arc::new(tidegate_store::Memory::new(Arc::new(|| Mono(0)), 100));
+    let ledger = tidegate_failover::Ledger::new(Arc::clone(&store), "payroll");
+    ledger
+        .found(|incarnation| Record { stamp: Stamp { incarnation, epoch: Epoch(2) }, ..record(Phase::Steady) })
+        .unwrap();
+    let stands = super::kept(&ledger).unwrap();
+    let mut closed = stands;
+    closed.turn.primary = None;
+    let current = |published: Target| {
+        let routed = Routed { published: Some((published, 1)), ..Routed::new(Arc::new(database()), stands, Mono(0)) };
+        super::Routes(vec![routed].into()).are_current(&store)
+    };
+    assert_eq!([closed, stands].map(current), [false, true]);
+}

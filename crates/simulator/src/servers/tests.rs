@@ -113,17 +113,18 @@ fn i2_a_store_that_keeps_what_comes_late_trips() {
     panic!("no driver woke late with a write in hand");
 }
 
-/// One server does not see the store while the others move away from a place; then they die, and the edges come to it.
+/// One server, or most, do not see the store while the others move away from a place; then these die, and the edges come.
 #[test]
 fn i2_edges_that_take_what_is_older_trip() {
-    let faults = "{ at: 32s, lasts: 30s, what: store-away, of: server-1, how: refuse },
-    { at: 38s, lasts: 25s, what: down, of: gcp/us-east4, how: refuse },
-    { at: 46s, lasts: 10s, what: crash, of: server-2 }, { at: 46s, lasts: 10s, what: crash, of: server-3 }";
-    let (world, said) = changed(faults, 1, |_| {});
-    assert_eq!(said, "");
-    assert_eq!(world.watch.terms.older, 0, "a server that cannot know itself current offers them nothing");
-    let (_, said) = changed(faults, 1, |world| world.watch.terms.credulous = true);
-    assert!(said.contains("I2: an edge goes from generation"), "{said}");
+    for second in ["at: 46s, lasts: 10s, what: crash", "at: 32s, lasts: 30s, what: store-away, how: refuse"] {
+        let faults = format!(
+            "{{ at: 32s, lasts: 30s, what: store-away, of: server-1, how: refuse }}, {{ {second}, of: server-2 }},
+    {{ at: 38s, lasts: 25s, what: down, of: gcp/us-east4, how: refuse }}, {{ at: 46s, lasts: 10s, what: crash, of: server-3 }}"
+        );
+        assert_eq!(changed(&faults, 1, |_| {}).1, "", "a server that cannot know itself current offers them nothing");
+        let (_, said) = changed(&faults, 1, |world| world.watch.terms.credulous = true);
+        assert!(said.contains("I2: an edge goes from generation"), "{said}");
+    }
 }
 
 #[test]

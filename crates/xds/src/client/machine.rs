@@ -28,6 +28,8 @@ pub struct NodeIdentity {
     pub user_agent: String,
     /// `node.user_agent_version`
     pub user_agent_version: String,
+    /// `node.client_features`
+    pub features: Vec<String>,
 }
 
 impl NodeIdentity {
@@ -38,6 +40,7 @@ impl NodeIdentity {
             locality: Some(Locality { region: self.region.clone(), zone: self.zone.clone(), sub_zone: String::new() }),
             user_agent_name: self.user_agent.clone(),
             user_agent_version_type: Some(UserAgentVersionType::UserAgentVersion(self.user_agent_version.clone())),
+            client_features: self.features.clone(),
             ..Node::default()
         }
     }

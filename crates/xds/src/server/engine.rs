@@ -211,9 +211,9 @@ impl Shared {
         self.signal.borrow().draining.is_some()
     }
 
-    /// Whether generation `tag` is known to be no older than what the client of `stream` came with.
-    pub(crate) fn is_vouched(&self, stream: u64, tag: u64) -> bool {
-        self.signal.borrow().vouched.is_none_or(|vouched| stream <= vouched.streams && vouched.tag <= tag)
+    /// None: this is the only server.
+    pub(crate) fn vouched(&self) -> Option<Vouched> {
+        self.signal.borrow().vouched
     }
 
     /// What is served elsewhere, if it is newer than what is published here.
@@ -363,15 +363,21 @@ impl Engine {
         });
     }
 
-    /// From the first call on, a client that comes with other content than is published here is told nothing until it is vouched
-    /// for: hashes do not say which is newer, and Envoy takes whatever it is sent. After [`Limits::doubt_ms`] it is sent on.
+    /// From the first call on, a client that comes with any resource is told nothing until it is vouched for: hashes do not say
+    /// which is newer, and Envoy takes whatever it is sent. After [`Limits::doubt_ms`] one that holds other content is sent on, and
+    /// one that names [`crate::REFUSES_OLDER`] is served.
     pub fn vouch(&self, vouched: Vouched) {
         self.shared.signal.send_modify(|s| s.vouched = Some(vouched));
     }
 
-    /// Returns when a client waits for [`Self::vouch`], with the number of the newest stream. For one caller.
-    pub async fn doubted(&self) -> u64 {
+    /// Returns when a client waits for [`Self::vouch`]. For one caller.
+    pub async fn doubted(&self) {
         self.shared.doubt.notified().await;
+    }
+
+    /// The number of the newest stream.
+    #[must_use]
+    pub fn streams(&self) -> u64 {
         self.shared.streams.load(Ordering::Relaxed)
     }
 

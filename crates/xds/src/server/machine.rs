@@ -188,11 +188,6 @@ impl StreamMachine {
         Ok(self.take_answer(type_url, request))
     }
 
-    /// The generation that it serves.
-    pub(crate) fn tag(&self) -> u64 {
-        self.published.tag
-    }
-
     /// Whether the client says that it holds something that is not published so.
     pub(crate) fn differs(&self, request: &DeltaDiscoveryRequest) -> bool {
         let Some(type_url) = TypeUrl::parse(&request.type_url) else { return false };

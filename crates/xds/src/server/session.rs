@@ -13,7 +13,7 @@ use super::resource::NAME_BYTES_MAX;
 use super::snapshot::Variant;
 use super::status::StreamBook;
 use super::wire::Response;
-use crate::TypeUrl;
+use crate::{REFUSES_OLDER, TypeUrl};
 
 struct Admitted {
     machine: StreamMachine,
@@ -41,16 +41,25 @@ impl Drop for Slot {
     }
 }
 
+/// Whether what is published here may be older than what a client came with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Doubt {
+    /// It came with nothing.
+    Fresh,
+    /// It is told nothing. One that holds the same as is published has no cause to go elsewhere, and waits without an end.
+    Waits {
+        until_ms: Option<u64>,
+    },
+    Settled,
+}
+
 pub(crate) struct Session {
     shared: Arc<Shared>,
     peer: PeerInfo,
     pub(crate) stream: u64,
     opened_ms: u64,
     admitted: Option<Box<Admitted>>,
-    /// The client came with resources of an earlier stream.
-    brings: bool,
-    /// They may be newer than what is published here: until then it waits to be vouched for.
-    doubted_until_ms: Option<u64>,
+    doubt: Doubt,
     _slot: Slot,
 }
 
@@ -58,12 +67,16 @@ impl Session {
     pub(crate) fn new(shared: Arc<Shared>, peer: PeerInfo) -> Result<Self, StreamRefusal> {
         let _slot = Slot::take(&shared)?;
         let (stream, opened_ms) = (shared.next_stream(), shared.now_ms());
-        Ok(Self { shared, peer, stream, opened_ms, admitted: None, brings: false, doubted_until_ms: None, _slot })
+        Ok(Self { shared, peer, stream, opened_ms, admitted: None, doubt: Doubt::Fresh, _slot })
     }
 
     pub(crate) fn on_request(&mut self, request: &DeltaDiscoveryRequest) -> Result<(), StreamRefusal> {
         let now_ms = self.shared.now_ms();
-        self.brings |= !request.initial_resource_versions.is_empty();
+        let brings = !request.initial_resource_versions.is_empty();
+        if brings && self.doubt == Doubt::Fresh {
+            self.doubt = if self.shared.vouched().is_some() { Doubt::Waits { until_ms: None } } else { Doubt::Settled };
+            self.shared.doubt.notify_one();
+        }
         if self.admitted.is_none() {
             self.admitted = Some(Box::new(self.admit(request, now_ms)?));
         }
@@ -74,17 +87,13 @@ impl Session {
         {
             return Err(StreamRefusal::InvalidArgument("node.id changed on an open stream".into()));
         }
-        let answer = admitted.machine.on_request(request, now_ms)?;
-        let machine = &admitted.machine;
-        if self.doubted_until_ms.is_none()
-            && machine.differs(request)
-            && !self.shared.is_vouched(self.stream, machine.tag())
-        {
-            self.doubted_until_ms = Some(now_ms.saturating_add(self.shared.config.limits.doubt_ms));
-            self.shared.doubt.notify_one();
-        }
-        if let Some(answer) = answer {
+        if let Some(answer) = admitted.machine.on_request(request, now_ms)? {
             note_answer(&self.shared, &admitted.book, answer, now_ms);
+        }
+        if self.doubt == (Doubt::Waits { until_ms: None })
+            && (admitted.machine.differs(request) || self.guards_itself())
+        {
+            self.doubt = Doubt::Waits { until_ms: Some(now_ms.saturating_add(self.shared.config.limits.doubt_ms)) };
         }
         Ok(())
     }
@@ -92,7 +101,7 @@ impl Session {
     fn admit(&self, request: &DeltaDiscoveryRequest, now_ms: u64) -> Result<Admitted, StreamRefusal> {
         let limits = &self.shared.config.limits;
         check_shape(request, limits)?;
-        if let Some(elsewhere) = self.shared.newer().filter(|e| e.lasts && self.brings) {
+        if let Some(elsewhere) = self.shared.newer().filter(|e| e.lasts && self.doubt != Doubt::Fresh) {
             let (tag, own) = (elsewhere.tag, self.shared.current.load().as_ref().map_or(0, |p| p.tag));
             let why = format!("generation {own} is served here, and {tag} by another server: ask that one");
             return Err(StreamRefusal::Unavailable(why));
@@ -118,12 +127,16 @@ impl Session {
 
     /// Takes the current publication, if it is newer.
     pub(crate) fn on_signal(&mut self) -> Result<(), StreamRefusal> {
+        // Before the publication is read: the word is given for the one that stood then, and those after it.
+        let vouched = self.shared.vouched().filter(|vouched| self.stream <= vouched.streams);
         match (&mut self.admitted, self.shared.current.load_full()) {
             (Some(admitted), Some(published)) => {
                 let served = published.snapshot.served(&admitted.book.node.id, &admitted.variant);
                 admitted.machine.on_published(&published, served)?;
                 admitted.book.serve(served);
-                self.doubted_until_ms.take_if(|_| self.shared.is_vouched(self.stream, admitted.machine.tag()));
+                if self.doubt != Doubt::Fresh && vouched.is_some_and(|vouched| vouched.tag <= published.tag) {
+                    self.doubt = Doubt::Settled;
+                }
                 Ok(())
             }
             _ => Ok(()),
@@ -138,8 +151,13 @@ impl Session {
 
     pub(crate) fn next_response(&mut self) -> Option<Response> {
         let now_ms = self.shared.now_ms();
-        if self.doubted_until_ms.is_some() || (self.brings && self.shared.newer().is_some()) {
-            return None;
+        if self.has_waited() && self.guards_itself() {
+            self.doubt = Doubt::Settled;
+        }
+        match self.doubt {
+            Doubt::Waits { .. } => return None,
+            Doubt::Settled if self.shared.newer().is_some() => return None,
+            Doubt::Settled | Doubt::Fresh => {}
         }
         let admitted = self.admitted.as_mut()?;
         let response = admitted.machine.next_response(now_ms);
@@ -161,9 +179,10 @@ impl Session {
     /// Milliseconds until `next_response`, [`Session::is_late`] or [`Session::is_unvouched`] must be asked again.
     pub(crate) fn deadline_in_ms(&self) -> Option<u64> {
         let now_ms = self.shared.now_ms();
-        let at = match &self.admitted {
-            Some(admitted) => self.doubted_until_ms.or_else(|| admitted.machine.deadline_ms(now_ms))?,
-            None => self.first_request_by_ms(),
+        let at = match (&self.admitted, self.doubt) {
+            (Some(_), Doubt::Waits { until_ms }) => until_ms?,
+            (Some(admitted), Doubt::Fresh | Doubt::Settled) => admitted.machine.deadline_ms(now_ms)?,
+            (None, _) => self.first_request_by_ms(),
         };
         Some(at.saturating_sub(now_ms))
     }
@@ -174,7 +193,15 @@ impl Session {
 
     /// It has waited in vain to be vouched for.
     pub(crate) fn is_unvouched(&self) -> bool {
-        self.doubted_until_ms.is_some_and(|until| until <= self.shared.now_ms())
+        self.has_waited() && !self.guards_itself()
+    }
+
+    fn has_waited(&self) -> bool {
+        matches!(self.doubt, Doubt::Waits { until_ms: Some(until) } if until <= self.shared.now_ms())
+    }
+
+    fn guards_itself(&self) -> bool {
+        self.admitted.as_ref().is_some_and(|a| a.book.node.client_features.iter().any(|f| f == REFUSES_OLDER))
     }
 
     /// It has not said who it is, and its time for that is over.

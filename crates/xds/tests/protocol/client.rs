@@ -189,24 +189,34 @@ async fn a_server_that_is_behind_tells_nothing_older_and_sends_its_clients_on() 
 }
 
 #[tokio::test]
-async fn who_holds_something_else_is_told_nothing_until_the_server_knows_itself_current() {
-    let one = server(&[(Cds, "a", "old")]).await;
+async fn who_holds_anything_is_told_nothing_until_the_server_knows_itself_current() {
+    let one = server(&[(Cds, "a", "old"), (Cds, "removed", "since")]).await;
     one.engine.vouch(Vouched::default());
-    let holding = |content: &str| {
+    let holding = |content: &str, features: &[&str]| {
         let mut config = client_config(&[&one], content);
         config.known = [(Cds, [("a".to_owned(), version(content))].into())].into();
+        config.node.features = features.iter().map(|&feature| feature.to_owned()).collect();
         AdsClient::spawn(config).unwrap()
     };
-    let (_client, mut same, _task) = holding("old");
-    assert!(update(&mut same).await.added.is_empty(), "who holds the same does not wait");
-    let (_client, mut other, _task) = holding("new");
+    let vouch = async || {
+        one.engine.doubted().await;
+        one.engine.vouch(Vouched { streams: one.engine.streams(), tag: 3 });
+    };
+    let (_client, mut careful, _task) = holding("own", &[tidegate_xds::REFUSES_OLDER]);
+    assert_eq!(update(&mut careful).await.tag, Some(1), "who compares generations is served without a store");
+    let (_client, mut same, _task) = holding("old", &[]);
+    let (_client, mut other, _task) = holding("new", &[]);
+    until("all have come", || one.engine.connected() == 3).await;
     assert!(matches!(next(&mut other).await, ClientEvent::Connected { .. }));
-    one.engine.vouch(Vouched { streams: one.engine.doubted().await, tag: 2 });
+    vouch().await;
+    one.engine.publish(snapshot(&[(Cds, "a", "between")]), 2).unwrap();
     let sent_on = next(&mut other).await;
     assert!(matches!(&sent_on, ClientEvent::Disconnected { reason, .. } if reason.contains("older")), "{sent_on:?}");
-    one.engine.vouch(Vouched { streams: one.engine.doubted().await, tag: 2 });
-    one.engine.publish(snapshot(&[(Cds, "a", "newest")]), 2).unwrap();
-    assert_eq!(added(&update(&mut other).await), [("a", &b"newest"[..])]);
+    vouch().await;
+    one.engine.publish(snapshot(&[(Cds, "a", "newest")]), 3).unwrap();
+    for events in [&mut same, &mut other] {
+        assert_eq!(added(&update(events).await), [("a", &b"newest"[..])]);
+    }
 }
 
 #[tokio::test]
