@@ -196,7 +196,7 @@ pub fn restore(mut input: impl Read + Seek, store: &dyn Store, now: Wall) -> Res
             Ok(store.txn(Txn::of(puts)).map(|_| ())?)
         }
     })?;
-    lift_starts(store, now - head.at)?;
+    lift_starts(store, now - head.at, now)?;
     lift(store, head, now)
 }
 
@@ -257,10 +257,12 @@ fn lifted(counter: u64, made: Wall, now: Wall) -> u64 {
 
 /// Lifts the number of each server's last start by the backup's age. Two restores of one backup would else number the next start
 /// alike, and gossip takes a number once.
-fn lift_starts(store: &dyn Store, age: Millis) -> Result<(), Fault> {
+fn lift_starts(store: &dyn Store, age: Millis, now: Wall) -> Result<(), Fault> {
     for (key, row) in store.range(keys::START)?.1 {
         let Ok(start) = row.value.try_into().map(u64::from_be_bytes) else { continue };
-        store.txn(Txn::of(vec![Op::put(key, start.saturating_add(age.0).to_be_bytes())]))?;
+        // The copy of a directory has no age.
+        let start = start.saturating_add(age.0).max(u64::try_from(now.0).unwrap_or(0));
+        store.txn(Txn::of(vec![Op::put(key, start.to_be_bytes())]))?;
     }
     Ok(())
 }

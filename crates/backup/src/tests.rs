@@ -71,7 +71,8 @@ fn two_restores_of_one_backup_number_no_start_alike() {
         restore(Cursor::new(&bytes), &new, HEAD.at + Millis(ms)).unwrap();
         start(&new)
     };
-    assert_eq!([start(&old), after(5_000), after(9_000)], [200_000, 205_000, 209_000]);
+    assert!(start(&old) < after(0), "also where the backup's age is not known");
+    assert_eq!(after(9_000) - after(5_000), 4_000);
 }
 
 #[test]
