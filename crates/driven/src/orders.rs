@@ -133,6 +133,10 @@ fn refusal(database: &Database, why: &Declined) -> Option<Refused> {
         Declined::Serves => {
             refused("its primary serves", "`tidegate switchover DB --to PLACE --reason WHY` moves it without loss")
         }
+        Declined::EndUnknown => refused(
+            "no write waited for a standby, and the primary cannot hand its log over to the one that you name",
+            "leave out --to, so that the most advanced follows, and switch over afterwards",
+        ),
         Declined::NoPrimary => {
             refused("no primary could hand over", "`tidegate promote DB --dry-run` says who could follow")
         }

@@ -217,9 +217,11 @@ fn the_most_advanced_is_promoted_once_the_wait_is_over() {
 }
 
 #[test]
-fn a_slow_one_is_taken_when_there_is_no_other() {
+fn a_slow_one_is_taken_when_it_holds_more_or_there_is_no_other() {
     let mut case = Case::fencing();
     case.of(B).health = Health::Degraded;
+    assert_eq!(case.phase(), Phase::Promoting(B));
+    case.says(C, |r| *r = replica(1000));
     assert_eq!(case.phase(), Phase::Promoting(C));
     case.of(C).health = Health::Down;
     assert_eq!(case.phase(), Phase::Promoting(B));
@@ -726,4 +728,31 @@ fn a_person_vouches_for_the_unheard_alone() {
     assert_eq!(case.grant(Wish::Vouch(set(&[A]))), Err(Declined::Obstacle(Obstacle::Unheard(set(&[C])))));
     let record = case.grant(Wish::Vouch(set(&[A, C]))).unwrap();
     assert_eq!((record.phase, record.roster.members), (Phase::Fencing, set(&[B])));
+}
+
+#[test]
+fn a_candidate_that_stopped_on_its_new_timeline_is_not_waited_for() {
+    let mut case = Case::new(Phase::Promoting(B));
+    assert_eq!(case.step().record, None);
+    case.says(B, |r| r.timeline = 5);
+    assert_eq!(case.phase(), Phase::Fencing);
+}
+
+#[test]
+fn a_primary_that_serves_by_promises_is_not_fenced_for_standbys_that_lag() {
+    let mut case = Case::new(Phase::Steady);
+    [B, C].into_iter().for_each(|id| case.answer(id).promised = true);
+    assert_eq!(case.phase(), Phase::Fencing, "they could follow");
+    [B, C].into_iter().for_each(|id| case.says(id, |r| *r = Replica { heartbeat: Some(Wall(0)), ..replica(100) }));
+    assert!(case.step().held.is_some() && case.step().record.is_none());
+    case.answer(C).promised = false;
+    assert_eq!(case.phase(), Phase::Fencing, "it serves no more");
+}
+
+#[test]
+fn no_heir_is_named_that_would_wait_for_a_dead_postgres() {
+    let mut case = Case::new(Phase::Steady);
+    case.of(A).answer = Some(Answer { runs: Runs::Nothing, ..*case.answer(B) });
+    assert_eq!(case.grant(Wish::Promote { among: Some(set(&[B])), loss: None }), Err(Declined::EndUnknown));
+    assert!(case.grant(Wish::Promote { among: None, loss: None }).is_ok());
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use tidegate_domain::{Health, Incarnation, Jurisdiction, MemberId, MilliRps, Millis, Mono, Record, Sample, Wall};
 use tidegate_kernel::promote::{
-    Answer, Facts, Limits, MemberFacts, Proxies, Question, Signs, Standing, Step, Times, Watch, verdict,
+    Answer, Facts, Limits, MemberFacts, Proxies, Question, Runs, Signs, Standing, Step, Times, Watch, verdict,
 };
 
 /// Whoever has not read the record for so long has seen no renewals either, and begins to wait for one anew.
@@ -47,6 +47,8 @@ struct Heard {
     alive: Option<Wall>,
     /// Since when it has told of a stop under this stamp.
     stopped: Option<Mono>,
+    /// When it last told of a PostgreSQL that runs.
+    ran: Option<Mono>,
 }
 
 /// The newest word of a primary in its record, and when it was read first.
@@ -106,7 +108,8 @@ impl Driver {
             let before = self.heard.get(&member).filter(|heard| heard.answer.seen == answer.seen);
             let stopped =
                 answer.tells_of_a_stop().then(|| before.and_then(|heard| heard.stopped).unwrap_or(answer.heard));
-            self.heard.insert(member, Heard { answer, alive, stopped });
+            let ran = (answer.runs != Runs::Nothing).then_some(answer.heard).or(self.ran(member));
+            self.heard.insert(member, Heard { answer, alive, stopped, ran });
             self.unanswered.remove(&member);
         }
     }
@@ -174,10 +177,14 @@ impl Driver {
         ask(Question::new(record, watch, &facts, &self.times, &self.limits, now))
     }
 
+    fn ran(&self, member: MemberId) -> Option<Mono> {
+        self.heard.get(&member)?.ran
+    }
+
     fn facts(&self, record: &Record, seen: Seen, now: Mono) -> MemberFacts {
         let Seen { id, place, permitted, health, capacity } = seen;
         let (answer, health) = (self.answer(id), self.health(record, id, health, now));
-        let silent: Millis = now.since(answer.map_or(self.begun, |answer| answer.heard));
+        let silent: Millis = now.since(self.ran(id).unwrap_or(self.begun));
         let stopped = self.heard.get(&id).and_then(|heard| heard.stopped);
         MemberFacts { id, place, permitted, health, capacity, silent, destroyed: false, answer, stopped }
     }
@@ -187,7 +194,6 @@ impl Driver {
 mod tests {
     use super::*;
     use tidegate_domain::{Epoch, FencedBy, Members, Phase, Position, Roster, Sample, Stamp, SyncMode};
-    use tidegate_kernel::promote::Runs;
 
     const B: MemberId = MemberId(1);
     const STORE: Incarnation = Incarnation(1);
@@ -259,6 +265,9 @@ mod tests {
             Some(answer(now).heard),
             "a stop counts from the first word of it"
         );
+        assert_eq!(driver.facts(&fencing(), seen, now).silent, Millis(20_000), "an agent alone holds no write");
+        driver.heard(B, Answer { runs: Runs::Primary, ..answer(now + Millis(60)) }, None);
+        assert_eq!(driver.facts(&fencing(), seen, now + Millis(70)).silent, Millis(9));
     }
 
     #[test]

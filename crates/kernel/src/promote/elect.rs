@@ -23,6 +23,8 @@ struct Rank {
     heir: bool,
     /// Where the heir cannot follow, all stays as it was.
     stays: bool,
+    /// Where writes may be lost, each that is kept goes before speed.
+    keeps: Option<Position>,
     /// Not slow, nor erring.
     well: bool,
     position: Option<Position>,
@@ -31,7 +33,8 @@ impl Rank {
     fn of(q: &Question, m: &MemberFacts) -> Self {
         let position = replica(q, m).ok().and_then(|r| r.position());
         let stays = q.record.heir.is_some() && q.record.primary == Some(m.id);
-        Self { heir: heir(q) == Some(m.id), stays, well: m.health == Health::Healthy, position }
+        let keeps = position.filter(|_| may_lose(q));
+        Self { heir: heir(q) == Some(m.id), stays, keeps, well: m.health == Health::Healthy, position }
     }
 }
 
@@ -135,6 +138,18 @@ pub(crate) fn hopeless(q: &Question) -> Option<Obstacle> {
     let others = q.facts.members.iter().filter(|m| Some(m.id) != q.record.primary);
     let judged: Vec<(MemberId, Vec<Refusal>)> = others.map(|m| (m.id, standing(q, m))).collect();
     judged.iter().all(|(_, refusals)| !refusals.is_empty()).then_some(Obstacle::NoCandidate(judged))
+}
+
+/// The same for a primary that is out of reach and serves by its members' promises, while none of them holds enough to follow it.
+/// A dead one asks for no promises, and is fenced when they are over: then a person can accept the loss.
+pub(crate) fn outruns(q: &Question) -> Option<Obstacle> {
+    let mut judged = outlook(q);
+    judged.retain(|(id, _)| q.record.roster.acknowledged.has(*id));
+    let fresh = |id: MemberId| q.facts.member(id).is_some_and(|m| m.health != Health::Down);
+    let bound = |(id, against): &(MemberId, Vec<Refusal>)| {
+        fresh(*id) && against.contains(&Refusal::Promised) && against.len() > 1
+    };
+    (q.record.sync.quorum == 0 && judged.iter().all(bound)).then_some(Obstacle::NoCandidate(judged))
 }
 
 /// The most advanced of the standbys that may hold acknowledged writes, with its position; none where no write waits for

@@ -102,7 +102,7 @@ pub struct MemberFacts {
     pub health: Health,
     /// What it can carry.
     pub capacity: Option<MilliRps>,
-    /// Since when its agent was last heard.
+    /// Since its agent last told of a PostgreSQL that runs.
     pub silent: Millis,
     /// A person vouches that it is gone and never comes back as it was.
     pub destroyed: bool,

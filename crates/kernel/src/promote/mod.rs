@@ -168,10 +168,15 @@ fn observe(q: &Question) -> Result<Event, Calm> {
         },
         Phase::Promoting(candidate) => {
             let until = q.since + q.limits.promotion;
-            let dead = q.facts.member(*candidate).is_none_or(|m| m.health == Health::Down);
+            let dead = q.facts.member(*candidate).is_none_or(|m| m.health == Health::Down || is_spent(q, m));
             if dead || until <= q.now { Ok(Event::Overdue) } else { Err(Calm { wake: Some(until), held: None }) }
         }
     }
+}
+
+/// It began the timeline of this epoch, stopped before its first lease, and is a standby again: it takes a new epoch to promote it.
+fn is_spent(q: &Question, m: &MemberFacts) -> bool {
+    m.answer.is_some_and(|a| matches!(a.runs, Runs::Standby(r) if Epoch(r.timeline.into()) == q.record.stamp.epoch))
 }
 
 /// After a restore every member says which epochs it saw: the next one is above all of them.
@@ -195,7 +200,7 @@ fn serving(q: &Question) -> Result<Event, Calm> {
     let primary = q.record.primary.and_then(|p| q.facts.member(p));
     if primary.is_some_and(|p| p.health == Health::Down) {
         // without anybody to follow it, a fence would only end what may still serve
-        let held = elect::hopeless(q);
+        let held = elect::hopeless(q).or_else(|| elect::outruns(q));
         return if held.is_some() || q.facts.paused { Err(Calm { wake: None, held }) } else { Ok(Event::Lost) };
     }
     let roster = muster(q);
@@ -227,7 +232,7 @@ fn muster(q: &Question) -> Roster {
     Roster { members, leaving: members.but(staying).but(primary), ..old }
 }
 
-/// Its agent answers. A driver that has just taken over has seen no silence yet, and believes the record until it hears better.
+/// Its agent answers, and its PostgreSQL runs. A driver that has just taken over has seen no silence yet, and believes the record until it hears better.
 fn is_here(q: &Question, m: &MemberFacts) -> bool {
     m.silent < q.limits.silence && !m.destroyed && (m.answer.is_some() || !q.record.roster.leaving.has(m.id))
 }

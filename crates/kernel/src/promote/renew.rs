@@ -17,6 +17,8 @@ pub struct Standing {
     pub roster: Roster,
     /// A switchover has begun: the old primary still sends its log.
     pub handover: bool,
+    /// How many standbys are known to hold each acknowledged write.
+    pub quorum: u8,
 }
 impl Standing {
     /// What `record` says; nothing if it belongs to another life of the store.
@@ -28,7 +30,13 @@ impl Standing {
         };
         let ours = record.stamp.incarnation == store;
         let handover = record.phase == Phase::Fencing && record.heir.is_some();
-        ours.then_some(Self { stamp: record.stamp, primary, roster: record.roster, handover })
+        ours.then_some(Self {
+            stamp: record.stamp,
+            primary,
+            roster: record.roster,
+            handover,
+            quorum: record.sync.quorum,
+        })
     }
 }
 

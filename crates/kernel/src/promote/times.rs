@@ -47,7 +47,7 @@ pub struct Limits {
     pub answer: Millis,
     /// How long a candidate may take from the order to its first lease.
     pub promotion: Millis,
-    /// An agent that is silent for so long is asked to leave the members.
+    /// A member whose agent is silent for so long, or whose PostgreSQL is gone, is asked to leave the members.
     pub silence: Millis,
 }
 impl Limits {
@@ -59,4 +59,10 @@ impl Limits {
         promotion: Millis(60_000),
         silence: Millis(10_000),
     };
+
+    /// The usual ones, with another limit of lag. Time in which the primary recorded nothing may be as long.
+    #[must_use]
+    pub fn with_lag(lag: Millis) -> Self {
+        Self { lag, recorded: lag.max(Self::DEFAULT.recorded), ..Self::DEFAULT }
+    }
 }

@@ -29,6 +29,8 @@ pub enum Declined {
     Serves,
     /// There is no primary that could hand over.
     NoPrimary,
+    /// An heir would wait for the end of a log that the primary's agent cannot read.
+    EndUnknown,
     /// A failover is under way, and goes on by itself within seconds.
     UnderWay(Stage),
     /// No restore waits for these members: there was none, or they have answered.
@@ -88,6 +90,10 @@ impl Question<'_> {
         }
         if let Some(why) = elect::hopeless(self) {
             return Err(Declined::Obstacle(why));
+        }
+        let unleased = self.record.primary.and_then(|p| self.facts.member(p)?.answer).is_some_and(|a| !a.leased);
+        if among.is_some() && self.record.sync.quorum == 0 && unleased {
+            return Err(Declined::EndUnknown);
         }
         Ok(self.take(Event::Asked(among.map(|among| self.heir(among)).transpose()?)))
     }

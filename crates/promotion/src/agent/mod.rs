@@ -241,7 +241,7 @@ impl Agent {
 
     /// The store's leave: it alone opens the gate (rule 3).
     fn renewed(&mut self, sent: Mono, standing: Standing, now: Mono, out: &mut Vec<Effect>) {
-        let Standing { stamp, primary, roster, handover: _ } = standing;
+        let Standing { stamp, primary, roster, handover: _, quorum: _ } = standing;
         let until = sent + self.settings.times.lease;
         let mine = primary == Some(self.settings.me) && self.postgres == Postgres::Primary(stamp) && stamp == self.seen;
         if !mine || self.promised > now || until <= now {
@@ -316,7 +316,7 @@ impl Agent {
 
     /// Starts what is stopped: as primary only if the record says so and nobody was promised otherwise (rule 13).
     fn recorded(&mut self, standing: Standing, now: Mono, out: &mut Vec<Effect>) {
-        let Standing { stamp, primary, roster, handover } = standing;
+        let Standing { stamp, primary, roster, handover, quorum } = standing;
         if !stamp.follows(self.seen) {
             return;
         }
@@ -335,6 +335,8 @@ impl Agent {
         } else if self.promised <= now {
             (self.postgres, self.led) = (Postgres::Primary(stamp), stamp);
             (self.roster, self.counts) = (roster, roster.acknowledged);
+            // What was acknowledged before this start may have waited for fewer.
+            self.unsynced |= quorum < self.settings.sync.quorum;
             out.push(Effect::WaitFor(SyncMode { of: self.waits_for(), ..self.settings.sync }));
             out.push(Effect::Guard(now + self.settings.times.lease));
             out.push(Effect::StartPrimary);

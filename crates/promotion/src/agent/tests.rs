@@ -23,7 +23,7 @@ fn all() -> Roster {
     Roster { members: all, acknowledged: all, leaving: Members::NONE }
 }
 fn standing(epoch: u64) -> Standing {
-    Standing { stamp: stamp(epoch), primary: Some(ME), roster: all(), handover: false }
+    Standing { stamp: stamp(epoch), primary: Some(ME), roster: all(), handover: false, quorum: 1 }
 }
 fn settings() -> Settings {
     Settings { me: ME, times: Times::DEFAULT, sync: SyncMode { quorum: 1, of: set(&[ME, B, C]) } }
@@ -309,4 +309,15 @@ fn a_handover_cuts_writers_and_goes_on_sending_the_log() {
         assert_eq!(agent.handle(Event::Seal(stamp(6)), at(40)), [Effect::Stop]);
         assert!(!agent.passes(&standby, at(40)));
     }
+}
+
+#[test]
+fn a_restart_claims_no_synchronous_mode_before_a_standby_has_caught_up() {
+    let mut agent = Agent { postgres: Postgres::Stopped, ..standby() };
+    agent.handle(Event::Recorded(Standing { quorum: 0, ..standing(5) }), at(0));
+    let quorum = |effects: Vec<Effect>| {
+        effects.iter().find_map(|e| if let Effect::Claim { claim, .. } = e { Some(claim.sync.quorum) } else { None })
+    };
+    assert_eq!(quorum(agent.handle(Event::Beat(Senses::default()), at(0))), Some(0));
+    assert_eq!(quorum(beat(&mut agent, 500)), Some(1));
 }
