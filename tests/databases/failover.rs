@@ -4,7 +4,7 @@ use crate::trial::{CELLS, LEASE, SECOND, Trial};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 use tidegate_stage::databases::Part::{Agent, Guard, Postgres};
-use tidegate_stage::databases::{Ground, Host, MACHINE, PATIENCE, Plan, now_ns, stall_fsync, until};
+use tidegate_stage::databases::{DATABASE, Ground, Host, MACHINE, PATIENCE, Plan, now_ns, stall_fsync, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_is_killed_no_acknowledged_write_is_lost() -> Result<()> {
@@ -151,6 +151,20 @@ async fn a_failover_outlives_its_server_and_its_candidate() -> Result<()> {
             .wait_for("the candidate is fenced too", |line| line.phase == "blocked" && line.epoch >= epoch + 2)
             .await?;
         Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_that_cannot_keep_its_seal_is_stopped_all_the_same() -> Result<()> {
+    Trial::run(Plan::default(), async |t| {
+        let in_the_way = t.old().file("state").join("seen.new");
+        std::fs::create_dir(&in_the_way)?;
+        let heir = &t.cell.members[t.standbys()[0]].name;
+        t.cell.tidegate(&["switchover", DATABASE, "--to", heir, "--reason", "its disk fails"]).await?;
+        t.fails_over().await?;
+        ensure!(t.old().postgres().is_empty(), "PostgreSQL still ran when another member served");
+        Ok(std::fs::remove_dir(in_the_way)?)
     })
     .await
 }

@@ -3,6 +3,7 @@
 //! Owns the line to the guard, to the store, to other agents and to PostgreSQL. Refuses to do anything that the machine did not ask for,
 //! but what makes a standby follow.
 
+mod claims;
 mod diverged;
 mod folder;
 mod link;

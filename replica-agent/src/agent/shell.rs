@@ -1,7 +1,8 @@
 //! The loop: what happens goes into the machine, and what it wants is done in that order.
 //!
-//! INVARIANT: the gate is shown the machine before anything else is done, and nothing is done after a stamp that the disk did not take.
+//! INVARIANT: the gate is shown the machine before anything else is done, and nothing but a stop is done after a stamp that the disk did not take.
 
+use super::claims::Claims;
 use super::folder::Leader;
 use super::link::{Heard, Link};
 use super::promote::promote;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use tidegate_domain::{Members, Mono, Phase, Stamp, SyncMode};
 use tidegate_failover::wire::Order;
 use tidegate_failover::{Kept, KeptError, Ledger};
-use tidegate_kernel::promote::Denied;
+use tidegate_kernel::promote::{Claim, Denied};
 use tidegate_promotion::agent::{Agent, Call, Effect, Event, Postgres, Word};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -50,6 +51,7 @@ pub(super) struct Shell {
     callers: Vec<(Call, oneshot::Sender<()>)>,
     /// The record as it was last seen.
     known: Option<Kept>,
+    claims: Claims<Claim>,
     read_at: Instant,
     is_reading: bool,
     /// PostgreSQL was told to stop, and has not gone yet.
@@ -86,6 +88,7 @@ impl Shell {
             askers: Vec::new(),
             callers: Vec::new(),
             known: None,
+            claims: Claims::NONE,
             read_at: Instant::now(),
             is_reading: false,
             is_stopping: false,
@@ -136,7 +139,7 @@ impl Shell {
 
     async fn tick(&mut self) {
         self.handle(Event::Tick).await;
-        let comes = matches!(self.machine.postgres, Postgres::Primary(_)) && self.machine.lease.is_none();
+        let comes = self.machine.postgres == Postgres::Primary(self.machine.seen) && self.machine.lease.is_none();
         if comes && !self.is_stopping {
             // Until it takes writes there is no beat: it may replay for long, with its gate closed, and its agent lives.
             self.allow(clock::now() + self.parts.me.times.lease);
@@ -204,27 +207,11 @@ impl Shell {
                 self.is_reading = false;
                 self.learn(read).await;
             }
-            Input::Claimed(sent, Ok(kept)) => {
-                let standing = kept.standing();
-                self.known = Some(kept);
-                if let Some(standing) = standing {
-                    self.handle(Event::Renewed { sent, standing }).await;
-                }
+            Input::Claimed(sent, answer) => {
+                self.claimed(sent, answer).await;
+                let due = self.claims.answered(sent);
+                self.claim(due);
             }
-            Input::Claimed(_, Err(KeptError::Denied(why @ (Denied::OtherSystem | Denied::WentBack)))) => {
-                tracing::error!("this member gets no lease: {why}");
-                // Its heartbeats would soon carry it past the recorded position, on a log of its own.
-                let comes = matches!(self.machine.postgres, Postgres::Primary(_)) && self.machine.lease.is_none();
-                if why == Denied::WentBack && comes {
-                    if let Err(error) = self.parts.folder.mark(Fate::Copy) {
-                        tracing::error!("the disk does not take that this data is unfit: {error}");
-                    }
-                    self.stop();
-                }
-            }
-            // the record says more than the refusal
-            Input::Claimed(_, Err(KeptError::Denied(_) | KeptError::Overtaken)) => self.read(),
-            Input::Claimed(_, Err(error)) => tracing::warn!("the lease is not renewed: {error}"),
             Input::Compared(stamp, fate) => self.rejoin(stamp, fate),
             Input::Prepared(done) => {
                 self.is_preparing = false;
@@ -237,6 +224,41 @@ impl Shell {
                     }
                 }
             }
+        }
+    }
+
+    fn claim(&mut self, due: Option<(Claim, Mono)>) {
+        let Some((claim, sent)) = due else { return };
+        let (ledger, known, inputs) = (self.parts.ledger.clone(), self.known.clone(), self.inputs.clone());
+        self.jobs.spawn(async move {
+            let claimed = ledger.with(move |ledger| ledger.renew(known, &claim)).await;
+            let _ = inputs.send(Input::Claimed(sent, claimed)).await;
+        });
+    }
+
+    async fn claimed(&mut self, sent: Mono, answer: Result<Kept, KeptError>) {
+        match answer {
+            Ok(kept) => {
+                let standing = kept.standing();
+                self.known = Some(kept);
+                if let Some(standing) = standing {
+                    self.handle(Event::Renewed { sent, standing }).await;
+                }
+            }
+            Err(KeptError::Denied(why @ (Denied::OtherSystem | Denied::WentBack))) => {
+                tracing::error!("this member gets no lease: {why}");
+                // Its heartbeats would soon carry it past the recorded position, on a log of its own.
+                let comes = matches!(self.machine.postgres, Postgres::Primary(_)) && self.machine.lease.is_none();
+                if why == Denied::WentBack && comes {
+                    if let Err(error) = self.parts.folder.mark(Fate::Copy) {
+                        tracing::error!("the disk does not take that this data is unfit: {error}");
+                    }
+                    self.stop();
+                }
+            }
+            // the record says more than the refusal
+            Err(KeptError::Denied(_) | KeptError::Overtaken) => self.read(),
+            Err(error) => tracing::warn!("the lease is not renewed: {error}"),
         }
     }
 
@@ -340,6 +362,10 @@ impl Shell {
         while let Some(effect) = self.todo.front().copied() {
             if let Err(error) = self.run_one(effect).await {
                 tracing::error!("the disk does not take the newest epoch, and nothing goes on before it does: {error}");
+                if matches!(self.machine.postgres, Postgres::Primary(mine) if mine != self.machine.seen) {
+                    // Its gate is shut, but jobs on this machine would go on committing (rule 6).
+                    self.stop();
+                }
                 return;
             }
             self.todo.pop_front();
@@ -383,11 +409,8 @@ impl Shell {
             }
             Effect::Guard(until) => self.allow(until),
             Effect::Claim { claim, sent } => {
-                let (ledger, known, inputs) = (self.parts.ledger.clone(), self.known.clone(), self.inputs.clone());
-                self.jobs.spawn(async move {
-                    let claimed = ledger.with(move |ledger| ledger.renew(known, &claim)).await;
-                    let _ = inputs.send(Input::Claimed(sent, claimed)).await;
-                });
+                let due = self.claims.made(claim, sent);
+                self.claim(due);
             }
             Effect::Call(call, members) => members.iter().for_each(|member| {
                 let (agents, inputs) = (Arc::clone(&self.parts.agents), self.inputs.clone());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tidegate_domain::{Lsn, MemberId, Members, Position, Sample, Wall};
@@ -88,6 +89,8 @@ impl Spare {
 #[derive(Debug)]
 pub(super) struct Line {
     client: Client,
+    /// A question was given up: the next would wait behind it.
+    hangs: AtomicBool,
     _connection: JoinSet<()>,
 }
 
@@ -130,7 +133,7 @@ impl Sql {
 
     /// The spare connection, or a new one. Only one that has answered all is put back.
     pub(super) async fn line(&self) -> Result<Line, Trouble> {
-        match self.spare.swap(None).filter(|line| !line.client.is_closed()) {
+        match self.spare.swap(None).filter(|line| !line.client.is_closed() && !line.hangs.load(Ordering::Relaxed)) {
             Some(line) => Ok(line),
             None => self.connect().await,
         }
@@ -159,7 +162,7 @@ impl Sql {
             // whoever waits for an answer hears of it
             let _ = connection.await;
         });
-        Ok(Line { client, _connection: task })
+        Ok(Line { client, hangs: AtomicBool::new(false), _connection: task })
     }
 
     /// How far the standby is that runs here, once it grows no more.
@@ -237,6 +240,7 @@ impl Line {
     /// Runs a statement and gives its first row.
     pub(super) async fn ask(&self, statement: &str) -> Result<Option<SimpleQueryRow>, Trouble> {
         let answer = timeout(ANSWER, self.client.simple_query(statement)).await;
+        self.hangs.fetch_or(answer.is_err(), Ordering::Relaxed);
         let answer = answer.map_err(|_| format!("no answer within {ANSWER:?}"))?.map_err(|error| trouble(&error))?;
         Ok(answer.into_iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
