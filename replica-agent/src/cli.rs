@@ -115,7 +115,7 @@ pub(crate) struct Run {
     /// Let clients of other machines in where PostgreSQL asks for no password (`trust` in pg_hba.conf).
     #[arg(long)]
     pub(crate) insecure_trust: bool,
-    /// Sessions at one time, over all doors.
+    /// Sessions of writers and readers at one time. Standbys have room beside them.
     #[arg(long, default_value_t = 1000)]
     pub(crate) sessions_max: usize,
     /// Threads that serve the doors.
@@ -136,6 +136,9 @@ pub(crate) struct Run {
     /// How standbys speak to the primary, as libpq has it.
     #[arg(long, default_value = "verify-full")]
     pub(crate) standby_sslmode: String,
+    /// Who signs the members' --door-cert, where that is not --tls-ca.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) standby_ca: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) tls: Access,
 }

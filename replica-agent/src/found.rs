@@ -38,6 +38,12 @@ fn first(primary: MemberId, members: Members, quorum: u8, timeline: u64) -> impl
 pub(crate) async fn found(found: Found) -> anyhow::Result<()> {
     let me = me(&found.which)?;
     let timeline = timeline(&found.owned)?;
+    ensure!(
+        found.owned.data.join("postgresql.conf").is_file(),
+        "{} holds no postgresql.conf. Debian's clusters keep theirs in /etc/postgresql: move it here with pg_hba.conf and \
+         pg_ident.conf, and take out the lines that name files and folders",
+        found.owned.data.display()
+    );
     let members: Members = me.database.members.iter().map(|m| m.id).collect();
     let record = first(me.id, members, me.database.quorum, timeline);
     let ledger = Ledger::new(store(&found.which).await?, me.database.name.as_str());

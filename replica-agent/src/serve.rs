@@ -122,9 +122,14 @@ async fn start(run: &Run, me: Me, identity: Option<Arc<Identity>>) -> anyhow::Re
         me.database.members.iter().map(|m| Member { id: m.id, agent: m.agent.clone() }).collect();
     let agents = Arc::new(Agents::new(name, &members, identity, run.which.insecure_plaintext)?);
     let ledger = Ledger::new(store(&run.which).await?, name);
+    // PostgreSQL reads them from within its data folder.
+    let whole = |file: Option<&std::path::PathBuf>| file.map(std::path::absolute).transpose();
+    // Given an authority, libpq verifies under `require` too.
+    let usual = run.tls.tls_ca.as_ref().filter(|_| run.standby_sslmode.starts_with("verify"));
     let login = Login {
         user: run.standby_user.clone(),
-        passfile: run.standby_passfile.clone(),
+        passfile: whole(run.standby_passfile.as_ref())?,
+        sslrootcert: whole(run.standby_ca.as_ref().or(usual))?,
         sslmode: run.standby_sslmode.clone(),
     };
     let (data, bin) = (run.owned.data.clone(), run.owned.bin.clone());

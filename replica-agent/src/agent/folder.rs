@@ -30,6 +30,8 @@ pub struct Login {
     pub passfile: Option<PathBuf>,
     /// As libpq has it: `verify-full`, `require`, `disable`.
     pub sslmode: String,
+    /// Who signs the doors' certificates; none: `~/.postgresql/root.crt`.
+    pub sslrootcert: Option<PathBuf>,
 }
 
 /// Whom to follow.
@@ -118,7 +120,7 @@ impl Folder {
     pub(super) fn conninfo(&self, address: &str, database: Option<&str>) -> String {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
         let host = host.trim_matches(['[', ']']);
-        let Login { user, passfile, sslmode } = &self.login;
+        let Login { user, passfile, sslmode, sslrootcert } = &self.login;
         // A host that went without a word is left within seconds.
         let mut all = format!(
             "host={} port={port} user={} application_name={} sslmode={sslmode} connect_timeout=3 keepalives_idle=2 \
@@ -127,8 +129,8 @@ impl Folder {
             quoted(user),
             quoted(&self.name)
         );
-        if let Some(file) = passfile {
-            all = format!("{all} passfile={}", quoted(&file.display().to_string()));
+        for (key, file) in [("passfile", passfile), ("sslrootcert", sslrootcert)] {
+            all.extend(file.iter().map(|file| format!(" {key}={}", quoted(&file.display().to_string()))));
         }
         database.iter().for_each(|database| all = format!("{all} dbname={database}"));
         all
@@ -218,7 +220,8 @@ mod tests {
     use super::*;
 
     fn folder(data: &Path) -> Folder {
-        let login = Login { user: "o'brien".to_owned(), passfile: None, sslmode: "disable".to_owned() };
+        let login =
+            Login { user: "o'brien".to_owned(), passfile: None, sslmode: "disable".to_owned(), sslrootcert: None };
         Folder { data: data.to_owned(), state: PathBuf::new(), bin: PathBuf::new(), name: "pg-a".to_owned(), login }
     }
 

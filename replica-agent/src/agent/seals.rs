@@ -68,6 +68,7 @@ mod tests {
         let stamp = Stamp { incarnation: Incarnation(17), epoch: Epoch(4) };
         seals.keep(stamp).unwrap();
         assert_eq!(seals.read().unwrap(), stamp);
+        assert_eq!(fs::read_to_string(folder.path().join("seen")).unwrap(), "17 4\n", "other versions read it");
         for wrong in ["", "17", "17 4 1", "17 x"] {
             fs::write(folder.path().join("seen"), wrong).unwrap();
             assert!(seals.read().is_err(), "{wrong}");

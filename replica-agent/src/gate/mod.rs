@@ -64,6 +64,9 @@ pub struct Counts {
     pub held_back: AtomicU64,
 }
 
+/// Sessions at the standbys' door: two for each of 64 members, as a base backup takes.
+const STANDBYS_MAX: usize = 128;
+
 /// Doors that are served. They close when it is dropped, and their sessions end.
 #[derive(Debug)]
 pub struct Open(watch::Sender<()>);
@@ -73,7 +76,9 @@ pub struct Gate {
     settings: Settings,
     desk: Arc<Desk>,
     counts: Counts,
-    room: Arc<Semaphore>,
+    room: Semaphore,
+    /// Apart, so that clients cannot keep out the standbys for which their own commits wait.
+    standbys: Semaphore,
     tls: Option<TlsAcceptor>,
 }
 impl std::fmt::Debug for Gate {
@@ -86,9 +91,9 @@ impl Gate {
     /// A gate without a door.
     #[must_use]
     pub fn new(settings: Settings, desk: Arc<Desk>) -> Self {
-        let room = Arc::new(Semaphore::new(settings.sessions_max.min(Semaphore::MAX_PERMITS)));
+        let room = Semaphore::new(settings.sessions_max.min(Semaphore::MAX_PERMITS));
         let tls = settings.tls.clone().map(TlsAcceptor::from);
-        Self { settings, desk, counts: Counts::default(), room, tls }
+        Self { settings, desk, counts: Counts::default(), room, standbys: Semaphore::new(STANDBYS_MAX), tls }
     }
 
     /// What happened at its doors.
@@ -97,7 +102,7 @@ impl Gate {
         &self.counts
     }
 
-    /// Sessions that are open now.
+    /// Sessions of writers and readers that are open now.
     #[must_use]
     pub fn sessions(&self) -> usize {
         self.settings.sessions_max.saturating_sub(self.room.available_permits())
@@ -157,7 +162,7 @@ impl Gate {
     }
 
     async fn visit(&self, door: Door, client: TcpStream, from: SocketAddr) {
-        let place = Arc::clone(&self.room).try_acquire_owned();
+        let place = if door == Door::Replication { &self.standbys } else { &self.room }.try_acquire();
         let visit = Visit { gate: self, door, from, is_full: place.is_err() };
         match visit.run(client).await {
             Ok(()) => {}

@@ -4,7 +4,8 @@
 //! `a_reply_whose_lease_has_gone_is_held_back` in the tests beside this file.
 
 use super::wire::{self, Asked, Frames, Opening, Refused};
-use super::{Gate, Left};
+use super::{Gate, Left, STANDBYS_MAX};
+use nix::sys::socket::{setsockopt, sockopt};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,9 +33,18 @@ pub(super) struct Visit<'a> {
     pub(super) is_full: bool,
 }
 
+/// An idle client whose machine is gone gives up its locks within 25 s. PostgreSQL cannot see to that behind a unix socket (tcp(7)).
+fn keep_alive(client: &TcpStream) -> nix::Result<()> {
+    setsockopt(client, sockopt::KeepAlive, &true)?;
+    setsockopt(client, sockopt::TcpKeepIdle, &10)?;
+    setsockopt(client, sockopt::TcpKeepInterval, &5)?;
+    setsockopt(client, sockopt::TcpKeepCount, &3)
+}
+
 impl Visit<'_> {
     pub(super) async fn run(&self, client: TcpStream) -> Result<(), Left> {
         client.set_nodelay(true)?;
+        keep_alive(&client).map_err(std::io::Error::from)?;
         let late = || Refused::new("08P01", "no startup packet came in time");
         let greeted = timeout(OPENING, self.greet(Either::Left(client))).await;
         let (mut client, packet, session) = greeted.unwrap_or_else(|_| Err(late().into()))?;
@@ -102,7 +112,7 @@ impl Visit<'_> {
         asked.wants.may_use(self.door)?;
         let session = self.gate.desk.admit(self.door)?;
         if self.is_full {
-            let most = self.gate.settings.sessions_max;
+            let most = if self.door == Door::Replication { STANDBYS_MAX } else { self.gate.settings.sessions_max };
             return Err(
                 Refused::new("53300", "sorry, too many clients already").hint(format!("The gate takes {most}."))
             );

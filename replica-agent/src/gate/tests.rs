@@ -104,6 +104,17 @@ async fn a_client_speaks_with_postgres() {
 }
 
 #[tokio::test]
+async fn clients_that_fill_the_gate_keep_no_standby_out() {
+    let stand = Stand::new(primary(Millis(60_000)), Door::Replication);
+    let _clients = stand.gate.room.acquire_many(2).await.unwrap();
+    let mut standby = stand.says(b"\0\x03\0\0user\0standby\0replication\0true\0\0").await;
+    tokio::select! {
+        _ = stand.postgres.accept() => {}
+        refused = last_words(&mut standby) => panic!("{refused}"),
+    }
+}
+
+#[tokio::test]
 async fn a_reply_whose_lease_has_gone_is_held_back() {
     let mut agent = primary(Millis(300));
     let until = agent.lease.unwrap().until;

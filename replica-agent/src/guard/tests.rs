@@ -5,13 +5,18 @@ use tidegate_domain::Mono;
 
 #[test]
 fn words_are_read_as_they_are_written() {
-    for order in
-        [Order::Start(None), Order::Start(Some(Mono(7))), Order::Allow(Mono(u64::MAX)), Order::ShutDown, Order::Stop]
-    {
-        assert_eq!(order.to_string().parse(), Ok(order));
+    // A new agent meets the guard that runs: these words stay.
+    for (order, words) in [
+        (Order::Start(None), "start"),
+        (Order::Start(Some(Mono(7))), "start 7"),
+        (Order::Allow(Mono(u64::MAX)), "allow 18446744073709551615"),
+        (Order::ShutDown, "shut-down"),
+        (Order::Stop, "stop"),
+    ] {
+        assert_eq!((order.to_string().as_str(), words.parse()), (words, Ok(order)));
     }
-    for news in [News::Runs, News::Stopped] {
-        assert_eq!(news.to_string().parse(), Ok(news));
+    for (news, words) in [(News::Runs, "runs"), (News::Stopped, "stopped")] {
+        assert_eq!((news.to_string().as_str(), words.parse()), (words, Ok(news)));
     }
     for wrong in ["", "allow", "allow -1", "start  7", "stop 7", "Stop"] {
         assert!(wrong.parse::<Order>().is_err(), "{wrong}");

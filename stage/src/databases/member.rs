@@ -198,7 +198,7 @@ impl Member {
         args.extend(if self.ground.can_cut() {
             ["--standby-sslmode=disable", "--insecure-trust"].map(str::to_owned).to_vec()
         } else {
-            flags(&[("--standby-sslmode", &"require"), ("--door-cert", &certificate.display())])
+            flags(&[("--door-cert", &certificate.display())])
         });
         args
     }
