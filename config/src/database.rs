@@ -10,10 +10,12 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use tidegate_domain::{MemberId, MilliRps, Name, RegionName};
+use tidegate_domain::{MemberId, MilliRps, Millis, Name, RegionName};
 
 /// Highest number of a member.
 const NUMBER_MAX: u8 = 63;
+/// Two heartbeats.
+const LAG_LEAST: Millis = Millis(1_000);
 
 /// A replicated database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +24,8 @@ pub struct Database {
     pub name: Name,
     /// For how many standbys a write waits; 0: for none, so that a failover may lose what was written last.
     pub quorum: u8,
+    /// The most that a standby may lack and be promoted without a person; none: the usual.
+    pub lag_max: Option<Millis>,
     /// The class of the fleet whose permitted set holds for its data, as `payroll/eu`: a server needs it.
     pub class: Option<String>,
     /// What its primary has to carry; none: every member suffices.
@@ -87,6 +91,7 @@ impl Database {
 struct Spec {
     /// How many standbys hold a write before it is acknowledged.
     writes_wait_for: At<u8>,
+    lag_max: Option<At<String>>,
     class: Option<At<String>>,
     load: Option<At<String>>,
     members: Vec<Member>,
@@ -210,6 +215,15 @@ fn load(at: Option<&At<String>>, key: &str, src: &Src, sink: &mut Sink) -> Optio
     units::load(&at.value).map_err(wrong).ok()
 }
 
+fn lag(at: &At<String>, src: &Src, sink: &mut Sink) -> Option<Millis> {
+    let lag = units::duration(&at.value).ok().filter(|lag| *lag >= LAG_LEAST);
+    if lag.is_none() {
+        let mend = format!("write a duration of {LAG_LEAST} or more, as in `30s`; to lose nothing, set writesWaitFor");
+        sink.error(src, at.line, "spec.lagMax", format!("`{}` is no lag that can be told", at.value), &mend);
+    }
+    lag
+}
+
 /// What only a server needs of a member.
 fn place(member: &Member, load_known: bool, src: &Src, sink: &mut Sink) -> (Option<RegionName>, Option<MilliRps>) {
     let region = member.region.as_ref().and_then(|at| {
@@ -293,7 +307,8 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
         sink.error(&src, quorum.line, "spec.writesWaitFor", what, "lower it, or add members");
     }
     let class = spec.class.map(|class| class.value);
-    Some(Database { name: database?, quorum: quorum.value, class, load: needs, members, routes })
+    let lag_max = spec.lag_max.and_then(|at| lag(&at, &src, sink));
+    Some(Database { name: database?, quorum: quorum.value, lag_max, class, load: needs, members, routes })
 }
 
 #[cfg(test)]
@@ -330,6 +345,7 @@ mod tests {
             ("https://b:8410", "b:8410", "db.yaml:8: spec.members.agent: `b:8410` does not say how to speak"),
             ("\"b:5432\"", "\"b\"", "db.yaml:8: spec.members.writer: `b` is no address; write HOST:PORT"),
             ("writesWaitFor: 1", "writesWaitFor: 2", "db.yaml:5: spec.writesWaitFor: writes would wait for 2 standbys"),
+            ("  members:", "  lagMax: 200ms\n  members:", "db.yaml:6: spec.lagMax: `200ms` is no lag"),
             ("writesWaitFor", "writeWaitsFor", "`writeWaitsFor` is no key here"),
             ("  members:", "  routes: { writer: \"db:1\" }\n  members:", "db.yaml:6: spec.routes.writer: `db:1` is no"),
             ("  members:", "  routes: { reader: \"[::]:1\" }\n  members:", "spec.routes.reader: it leads to no member"),

@@ -8,7 +8,7 @@ use tidegate_stage::disk::SmallDisk;
 
 /// A primary and one standby, for which writes do not wait.
 fn pair() -> Plan {
-    Plan { regions: EUROPE[..2].to_vec(), writes_wait_for: 0, ..Plan::default() }
+    Plan { regions: EUROPE[..2].to_vec(), writes_wait_for: 0, lag_max: Some("3s"), ..Plan::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -16,7 +16,7 @@ async fn a_standby_that_is_behind_or_has_another_history_is_refused() -> Result<
     Trial::run(pair(), async |t| {
         let standby = t.standbys()[0];
         starve(t).await?;
-        t.load.goes_on_for(13 * SECOND).await?;
+        t.load.goes_on_for(6 * SECOND).await?;
         t.old().kill(MACHINE).await;
         t.blocked("lacks the last").await?;
 
@@ -88,7 +88,7 @@ async fn a_step_of_the_wall_clock_neither_ends_a_lease_nor_hides_a_lag() -> Resu
         starve(t).await?;
         step("agent-clock", 0)?;
         step("server-clock", 0)?;
-        t.undisturbed(13 * SECOND).await?;
+        t.undisturbed(6 * SECOND).await?;
         t.old().kill(MACHINE).await;
         t.blocked("lacks the last").await?;
         old_primary_returns(t).await

@@ -25,6 +25,8 @@ pub struct Plan {
     pub regions: Vec<Region>,
     /// Standbys that hold a write before it is acknowledged; 0: asynchronous.
     pub writes_wait_for: u8,
+    /// The database's `lagMax`.
+    pub lag_max: Option<&'static str>,
     /// Members of etcd, three at most.
     pub store_members: usize,
     /// Servers.
@@ -35,7 +37,7 @@ pub struct Plan {
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { regions: EUROPE.to_vec(), writes_wait_for: 1, store_members: 1, servers: 1, routes: None }
+        Self { regions: EUROPE.to_vec(), writes_wait_for: 1, lag_max: None, store_members: 1, servers: 1, routes: None }
     }
 }
 

@@ -97,7 +97,8 @@ pub(super) fn database_file(ground: &Ground) -> PathBuf {
 }
 
 pub(super) fn write_database(ground: &Ground, members: &[Member], plan: &Plan, class: &str) -> Result<()> {
-    let mut spec = format!("\n  writesWaitFor: {}\n  class: {class}\n  members:\n", plan.writes_wait_for);
+    let lag = plan.lag_max.map(|lag| format!("\n  lagMax: {lag}")).unwrap_or_default();
+    let mut spec = format!("{lag}\n  writesWaitFor: {}\n  class: {class}\n  members:\n", plan.writes_wait_for);
     for (number, Member { name, region, agent, writer, replication, reader, .. }) in members.iter().enumerate() {
         spec += &format!(
             "    - name: {name}
