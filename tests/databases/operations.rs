@@ -94,3 +94,33 @@ async fn the_demo_s_stories_hold_and_their_files_give_the_same_summary() -> Resu
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_follows_its_class_to_where_it_is_cheap_and_stays_where_a_person_puts_it() -> Result<()> {
+    Trial::run(Plan::default(), async |t| {
+        let documents = [
+            ("Economics", "economics", "tariffs: none, tick: 200ms"),
+            ("Rules", "rules", "minResidency: 1s, settle: 1s, shareCap: 100 %"),
+            ("Workload", "payroll/eu", "perMachine: 1 rps, oneSite: true"),
+            ("Pool", "aws/eu-central-1", "listPrice: $3"),
+            ("Pool", "azure/westeurope", "listPrice: $2"),
+            ("Pool", "gcp/europe-west3", "listPrice: $1"),
+            ("Pool", "azure/eastus", "listPrice: $0"),
+        ];
+        let text = documents.map(|(kind, name, spec)| {
+            format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {{ {spec} }}\n")
+        });
+        let fleet = t.cell.ground.folder().join("fleet");
+        std::fs::write(fleet.join("prices.yaml"), text.concat())?;
+        t.cell.tidegate(&["config", "apply", &fleet.to_string_lossy(), "--at-once", "--reason", "prices"]).await?;
+        t.cell.wait_for("the primary follows", |line| line.primary.as_deref() == Some("pg-c")).await?;
+        t.recover("an economic move").await?;
+        t.cell.tidegate(&["switchover", DATABASE, "--to", "pg-b", "--reason", "maintenance"]).await?;
+        t.recover("a switchover").await?;
+        t.undisturbed(2 * SECOND).await?;
+        let status = t.cell.tidegate(&["status"]).await.unwrap_or_else(|alarmed| format!("{alarmed:#}"));
+        ensure!(status.contains("its primary is in azure/westeurope, and its class in gcp/europe-west3"), "{status}");
+        Ok(())
+    })
+    .await
+}

@@ -20,7 +20,7 @@ use crate::term::Part;
 use crate::window::Window;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Intents, Mask, Millis, Mono, Plan, State, Subject, View};
+use tidegate_domain::{Fleet, Intents, Mask, Millis, Mono, Plan, State, Subject, View, Wall};
 use tidegate_record::{Event, EventKind};
 
 /// A cycle runs at least so often, for staleness and alarms.
@@ -95,6 +95,7 @@ pub struct Controller {
     /// Ends of overrides that were announced; those that no longer stand are forgotten.
     announced: BTreeSet<Override>,
     pub(crate) cycled: Mono,
+    cycled_at: Wall,
     pub(crate) cycles: u64,
     dirty: bool,
     numbers: u64,
@@ -291,7 +292,7 @@ impl Controller {
 
     pub(crate) fn unmark(&mut self, now: Now) {
         self.dirty = false;
-        self.cycled = now.mono;
+        (self.cycled, self.cycled_at) = (now.mono, now.wall);
         self.cycles += 1;
     }
 
@@ -425,6 +426,7 @@ impl Controller {
             alarms: self.senses.alarms.clone(),
             gaps: Arc::clone(&live.gaps),
             cycled: self.cycled,
+            cycled_at: self.cycled_at,
             cycles: self.cycles,
             refused: self.refused,
             held: self.held,

@@ -116,6 +116,8 @@ pub struct Model {
     pub gaps: Arc<Vec<String>>,
     /// When the last cycle ran.
     pub cycled: Mono,
+    /// The same by the clock of windows.
+    pub cycled_at: Wall,
     /// Cycles run.
     pub cycles: u64,
     /// Plans that the checker refused.
@@ -139,6 +141,15 @@ impl Model {
     #[must_use]
     pub fn nobody_drives(&self) -> bool {
         !self.drives && self.driver.is_none() && !matches!(self.store, StoreState::Unavailable { .. })
+    }
+
+    /// Whether no switch, held ramp or freeze window stood against economic moves in the last cycle.
+    #[must_use]
+    pub fn may_move_for_money(&self) -> bool {
+        let (wall, intents) = (self.cycled_at, &self.intents);
+        let frozen = self.fleet.rules.freeze.iter().any(|f| (f.from..f.until).contains(&wall));
+        let held = intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|until| until > wall);
+        intents.automation.economic.is_on(wall) && intents.automation.safety.is_on(wall) && !frozen && !held
     }
 
     /// Whether this edge tries a configuration that the others do not have.

@@ -5,6 +5,7 @@
 
 #![deny(missing_docs)]
 
+mod follow;
 mod known;
 mod metrics;
 mod orders;
@@ -120,6 +121,7 @@ impl Databases {
         let mut all = self.outages();
         all.extend(self.routes.alarms(&model.fleet));
         for (database, picture) in self.pictures() {
+            all.extend(follow::apart(&database, &picture, model));
             all.extend(
                 risks::risks(&database, &picture).iter().map(|risk| format!("database {}: {risk}", database.name)),
             );
@@ -216,6 +218,7 @@ pub fn drive<M: Fn() -> Option<Arc<Model>> + Clone + Send + 'static>(
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             every.tick().await;
+            let newest = model.clone();
             let Some(model) = model().filter(|model| model.drives && !all.is_empty()) else {
                 if driving.take().is_some() {
                     tracing::warn!("another server drives: this one leaves its databases");
@@ -223,7 +226,7 @@ pub fn drive<M: Fn() -> Option<Arc<Model>> + Clone + Send + 'static>(
                 }
                 continue;
             };
-            let driving = driving.get_or_insert_with(|| begin(&ground, &all, &shown, &model));
+            let driving = driving.get_or_insert_with(|| begin(&ground, &all, &shown, &model, &newest));
             for (driven, tell) in all.iter().zip(&driving.known) {
                 let now = shown.known(&driven.database, &model);
                 tell.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
@@ -247,7 +250,13 @@ fn load(dir: &Path, ground: &Ground) -> Result<Vec<Driven>> {
     all.into_iter().map(driven).collect()
 }
 
-fn begin(ground: &Ground, all: &[Driven], databases: &Databases, model: &Model) -> Driving {
+fn begin(
+    ground: &Ground,
+    all: &[Driven],
+    databases: &Databases,
+    model: &Model,
+    newest: &(impl Fn() -> Option<Arc<Model>> + Clone + Send + 'static),
+) -> Driving {
     let (mut drivers, mut tell, mut shown) = (JoinSet::new(), Vec::new(), Vec::new());
     for Driven { database, agents } in all {
         warn_of_strangers(database, &model.fleet);
@@ -263,7 +272,7 @@ fn begin(ground: &Ground, all: &[Driven], databases: &Databases, model: &Model) 
             moved,
             picture,
             times: Times::DEFAULT,
-            limits: Limits::DEFAULT,
+            limits: database.lag_max.map_or(Limits::DEFAULT, Limits::with_lag),
             clock: awake,
         };
         tracing::info!(database = %database.name, "this server drives its failover");
@@ -271,7 +280,9 @@ fn begin(ground: &Ground, all: &[Driven], databases: &Databases, model: &Model) 
         drivers.spawn(write_down(ground.inputs.clone(), Arc::clone(database), moved_in));
         tell.push(known_out);
         let (database, agents) = (Arc::clone(database), Arc::clone(agents));
-        shown.push(Handle { database, agents, picture: picture_in, requests: requests_out });
+        let handle = Handle { database, agents, picture: picture_in, requests: requests_out };
+        drivers.spawn(follow::follow(handle.clone(), ground.inputs.clone(), newest.clone()));
+        shown.push(handle);
     }
     databases.set(shown);
     Driving { known: tell, _drivers: drivers }
