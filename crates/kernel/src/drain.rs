@@ -131,7 +131,7 @@ pub fn drain_check(
     view.intents.drains.push(lasting);
     let mut state = state.clone();
     let Some(first) = state.plan.clone() else { return Err(DrainRefusal::NoPlan) };
-    let judged = standing_verdicts(&state);
+    let judged = Judgement::remembered(&state);
     leaves_enough(&Ground::lay(Question { fleet, mask, state: &state, view: &view, judged: &judged, now }))?;
     let inside = |s: &ClassSplit, r: RegionIx| covers(fleet, drain, s.class, r);
     let mut steps: Vec<DrainStep> = Vec::new();
@@ -220,28 +220,4 @@ fn leaves_enough(g: &Ground) -> Result<(), DrainRefusal> {
         }
     }
     Ok(())
-}
-
-/// The verdicts of the last cycle, as if nothing more were heard.
-fn standing_verdicts(state: &State) -> Judgement {
-    Judgement {
-        endpoints: state.endpoints.clone(),
-        regions: state.regions.clone(),
-        providers: state.providers.clone(),
-        recent_downs: state.recent_downs.clone(),
-        cut_off: state.cut_off.clone(),
-        paths: state.paths.clone(),
-        blamed: state.blamed.clone(),
-        outliers: state.outliers.clone(),
-        apis: state.apis.clone(),
-        partition: state.partition.clone(),
-        suspected_paths: state.suspected_paths.clone(),
-        unheard: state.unheard.clone(),
-        followed: state.followed.clone(),
-        verdicts: Vec::new(),
-        doubted: Vec::new(),
-        all_down: Vec::new(),
-        out_of_sight: Vec::new(),
-        wake: None,
-    }
 }

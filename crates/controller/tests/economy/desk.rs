@@ -78,6 +78,8 @@ pub(crate) struct Desk {
     pub(crate) available: [bool; 4],
     pub(crate) rtt: [u8; 4],
     pub(crate) dead: Vec<RegionIx>,
+    /// So many endpoints, from the first on, are dead.
+    pub(crate) gone: usize,
     pub(crate) unseen: Vec<RegionIx>,
     candidate: Candidate,
     pub(crate) steps: Vec<Step>,
@@ -120,6 +122,7 @@ impl Desk {
             available: [true; 4],
             rtt: [4; 4],
             dead: Vec::new(),
+            gone: 0,
             unseen: Vec::new(),
             candidate,
             steps: Vec::new(),
@@ -187,7 +190,7 @@ impl Desk {
         let fleet = Arc::clone(&self.fleet);
         for vantage in &fleet.vantages {
             let sees = |e: &Endpoint| {
-                if self.dead.contains(&e.region) {
+                if self.dead.contains(&e.region) || fleet.endpoints[..self.gone].contains(e) {
                     TargetState::Failing
                 } else if self.unseen.contains(&e.region) {
                     TargetState::Unseen

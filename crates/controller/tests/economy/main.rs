@@ -266,6 +266,28 @@ fn a_storm_of_notices_is_left_at_once_and_in_every_direction() {
 }
 
 #[test]
+fn machines_that_go_after_their_notice_take_no_survivor_along() {
+    for (noticed, stays) in [(3, 100), (0, 0)] {
+        let mut desk = after(fleet(1), CALM, 5);
+        desk.evict(AWS, 0..noticed);
+        desk.gone = 3;
+        (0..8).for_each(|_| desk.leap(1));
+        assert_eq!(desk.shares(0)[0], stays);
+    }
+}
+
+#[test]
+fn a_pool_is_priced_on_demand_only_when_most_of_it_has_a_notice() {
+    let paid = |noticed| {
+        let mut desk = after(fleet(1), CALM, 5);
+        desk.evict(AWS, 0..noticed);
+        desk.minutes(3);
+        desk.totals().paid
+    };
+    assert!(paid(0) == paid(1) && paid(1) < paid(3));
+}
+
+#[test]
 fn notices_for_everything_leave_the_weights_where_they_are() {
     let mut desk = after(fleet(1), CALM, 5);
     [AWS, AZURE, GCP].into_iter().for_each(|region| desk.evict(region, 0..5));

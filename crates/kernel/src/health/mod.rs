@@ -106,6 +106,9 @@ impl Judgement {
             blamed: state.blamed.clone(),
             outliers: state.outliers.clone(),
             apis: state.apis.clone(),
+            partition: state.partition.clone(),
+            suspected_paths: state.suspected_paths.clone(),
+            unheard: state.unheard.clone(),
             followed: state.followed.clone(),
             ..Self::default()
         }
@@ -411,7 +414,8 @@ impl Session<'_> {
         let fleet = self.fleet;
         let mut own = vec![Census::default(); fleet.regions.len()];
         let mut for_provider = own.clone();
-        for (i, e) in fleet.endpoints.iter().enumerate() {
+        // A machine that was given notice says nothing of its place when it goes.
+        for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| !self.view.weighed.is_evicted((*i).into())) {
             let (a, b) = counts(i);
             own[e.region.at()].add(e.service, a);
             for_provider[e.region.at()].add(e.service, b);

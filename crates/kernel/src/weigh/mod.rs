@@ -89,7 +89,7 @@ impl<'a> Scales<'a> {
         for pool in &economics.pools {
             let at = pool.region.at();
             let price = Price::of(economics, pool, &quotes.get(at).copied().unwrap_or_default());
-            prices[at] = Some(Price { available: price.available && !g.evicting[at], ..price });
+            prices[at] = Some(Price { available: price.available && !is_taken_back(&g, pool.region), ..price });
             let beyond = Load::from(pool.spare.of(u64::from(pool.spot_share.get())));
             spare[at] = g.limit[at] * beyond / (10_000 + beyond);
         }
@@ -138,6 +138,12 @@ impl<'a> Scales<'a> {
         let sum: Option<u128> = busy.map(|s| Some(u128::from(of(*s)?.0) * u128::from(self.g.demand[*s]))).sum();
         Some(Millis((sum? / u128::from(subject.costing.demand.0)) as u64))
     }
+}
+
+/// Most of its machines have a notice: spot is taken for not to be had there. Single ones go every day.
+fn is_taken_back(g: &Ground, region: RegionIx) -> bool {
+    let places = || (0..g.q.fleet.services.len()).map(|service| g.place_of(service.into(), region));
+    g.evicting[region.at()] && places().map(|p| 2 * p.evicted).sum::<u32>() > places().map(|p| p.total).sum()
 }
 
 fn weights(amounts: &[u64]) -> Vec<Weight> {
