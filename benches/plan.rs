@@ -24,6 +24,10 @@ use tidegate_kernel::weigh::{Scene, weigh};
 use tidegate_kernel::{authorize, cycle};
 use tidegate_policy::Bundle;
 
+/// As in the server.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A standing plan, then the view.
 fn input(fleet: Fleet, view: impl Fn(&Fleet) -> View) -> CycleInput {
     let mask = Arc::new(allow_all(&fleet));
@@ -65,6 +69,14 @@ fn one_price(mut fleet: Fleet) -> impl Fn() -> bool {
     }
 }
 
+/// Three priorities that fit only while all six clouds live.
+fn tight(mut fleet: Fleet) -> Fleet {
+    let capacity = rps(fleet.services.len() as u64 * 43 / 10);
+    fleet.regions.iter_mut().for_each(|region| region.capacity = capacity);
+    fleet.classes.iter_mut().zip((0..3).cycle()).for_each(|(class, priority)| class.priority = priority);
+    fleet
+}
+
 /// A step by its id; true when it went well.
 type Case = (&'static str, Box<dyn Fn() -> bool>);
 
@@ -89,6 +101,7 @@ fn cases(most: usize) -> Result<Vec<Case>> {
         ("services_1000_regions_30.provider_down", planned(input(large(1_000, 30, 2), first_dead))),
         ("services_10000_regions_30", planned(input(large_and_plain(most, 30), well))),
         ("services_10000_regions_30.four_splits", planned(input(large(most, 30, 2), well))),
+        ("services_10000_regions_30.shedding", planned(input(tight(large_and_plain(most, 30)), first_dead))),
         ("services_10000_regions_30.one_verdict", planned(input(large_and_plain(most, 30), first_fails))),
         ("services_10000_regions_30.one_price", Box::new(one_price(large_and_plain(most, 30)))),
         ("policy_load_payroll", Box::new(policy)),

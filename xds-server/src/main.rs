@@ -22,6 +22,10 @@ use std::io::IsTerminal;
 use tidegate_api::tokens;
 use tidegate_domain::Millis;
 
+/// The system's gives a large fleet's tables back after every cycle, and faults them in again.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> Result<()> {
     // One crypto provider for the whole program.
     let _ = rustls::crypto::ring::default_provider().install_default();

@@ -113,6 +113,7 @@ impl Fleet {
     }
     /// Whether `class` may be served from `region` at all, by the configuration alone.
     #[must_use]
+    #[inline]
     pub fn permits(&self, class: ClassIx, region: RegionIx) -> bool {
         self.classes[class.at()].permitted.holds(self.regions[region.at()].jurisdiction)
     }
@@ -249,6 +250,7 @@ pub enum Permitted {
 impl Permitted {
     /// Whether `place` is in the set.
     #[must_use]
+    #[inline]
     pub fn holds(&self, place: Jurisdiction) -> bool {
         match self {
             Self::Anywhere => true,

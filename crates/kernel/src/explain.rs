@@ -5,9 +5,8 @@ use crate::failback::is_displaced;
 use crate::ledger::quantum;
 use crate::place::{Case, Ground, Stand};
 use tidegate_domain::{
-    Accused, Alarm, Blame, Bps, ClassSplit, Disposition, EndpointIx, Health, MilliRps, Mono, Move, MoveKind,
-    PathFailure, PathFrom, Plan, Reason, Reasons, RegionIx, RegionReport, Report, ServiceIx, Serving, SplitReport,
-    Verdict, VoteKind,
+    Accused, Alarm, Blame, Bps, ClassSplit, Disposition, Health, MilliRps, Mono, Move, MoveKind, PathFailure, PathFrom,
+    Plan, Reason, Reasons, RegionIx, RegionReport, Report, ServiceIx, Serving, SplitReport, Verdict, VoteKind,
 };
 
 /// Explains a plan.
@@ -16,10 +15,12 @@ pub(crate) fn report(g: &Ground, work: &Work, plan: &Plan) -> Report {
     let mut splits = Vec::with_capacity(plan.splits.len());
     let mut moves = Vec::new();
     for (split, after) in plan.splits.iter().enumerate() {
+        let carrying = (0..g.regions).map(RegionIx::from).filter(|r| work.now.get(split, *r) > 0);
+        let near = carrying.map(|r| g.ring(after.group, r)).min().unwrap_or(u16::MAX);
         let far = after.weights.iter().map(|w| g.ring(after.group, w.region)).max().unwrap_or(0);
         let places = || (0..g.regions).map(RegionIx::from).filter(|r| g.place(split, *r).stand != Stand::Empty);
         let mut regions = Vec::with_capacity(places().count());
-        regions.extend(places().map(|r| region_report(g, work, split, r, after.share(r), far, &coming_up)));
+        regions.extend(places().map(|r| region_report(g, work, split, r, after.share(r), (near, far), &coming_up)));
         splits.push(SplitReport { class: after.class, group: after.group, regions, waits: waits(g, work, split) });
         moves.extend(moved(g, work, split, after));
     }
@@ -68,13 +69,13 @@ fn region_report(
     split: usize,
     region: RegionIx,
     share: Bps,
-    far: u16,
+    rings: (u16, u16),
     coming_up: &[Option<Mono>],
 ) -> RegionReport {
     let (disposition, mut reasons): (_, Reasons) = match (closed(g, split, region), share) {
         (Some(reason), Bps::ZERO) => (Disposition::Excluded, reason.into()),
         (Some(reason), _) => (Disposition::Carries(share), reason.into()),
-        (None, Bps::ZERO) => (Disposition::Idle, idle(g, work, split, region, far).into()),
+        (None, Bps::ZERO) => (Disposition::Idle, idle(g, work, split, region, rings).into()),
         (None, _) => (Disposition::Carries(share), carries(g, split, region).into()),
     };
     if g.place(split, region).stand == Stand::Out
@@ -159,8 +160,9 @@ pub(crate) fn full(g: &Ground, split: usize, region: RegionIx) -> Reason {
     }
 }
 
-/// Why a region that could carry does not.
-fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, far: u16) -> Reason {
+/// Why a region that could carry does not. `near` and `far`: the rings between which the split stands.
+#[inline]
+fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, (near, far): (u16, u16)) -> Reason {
     let place = g.place(split, region);
     let class = &g.q.fleet.classes[g.class_of(split).at()];
     if let Some(reason) = shut(g, split, region) {
@@ -187,9 +189,7 @@ fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, far: u16) -> Re
     if max < Bps::FULL && work.now.provider_share(g, split, region) >= max.get() {
         return Reason::ProviderShare { max };
     }
-    if ring > 0
-        && work.now.row(split).iter().zip(0..).any(|(b, r)| *b > 0 && g.ring(g.group_of(split), RegionIx(r)) < ring)
-    {
+    if ring > near {
         return Reason::FartherRing { ring };
     }
     Reason::Dearer
@@ -226,8 +226,7 @@ fn unfit(g: &Ground, split: usize, region: RegionIx, health: Health) -> Reason {
         Accused::Provider(provider)
     } else if health == Health::Down && !g.region_is_down(region) {
         // only this service's endpoints are: name the first
-        let first = f.endpoints.iter().position(|e| e.service == service && e.region == region);
-        first.map_or(Accused::Region(region), |i| Accused::Endpoint(EndpointIx::from(i)))
+        Accused::Endpoint(g.place(split, region).first)
     } else {
         Accused::Region(region)
     };
@@ -241,7 +240,9 @@ fn by_user_path(g: &Ground, service: ServiceIx, region: RegionIx) -> Option<Reas
     let (places, own) = verdicts.split_at(verdicts.len().checked_sub(endpoints.len())?);
     let gray = |v: &&Verdict| v.health == Health::Degraded;
     let of_region = places.iter().filter(gray).find(|v| v.accused == Accused::Region(region));
-    let here = || endpoints.iter().zip(own).filter(|(e, _)| (e.service, e.region) == (service, region));
+    let place = g.place_of(service, region);
+    let onwards = || endpoints.iter().zip(own).skip(place.first.at());
+    let here = || onwards().filter(|(e, _)| (e.service, e.region) == (service, region)).take(place.total as usize);
     let verdict = of_region.or_else(|| here().map(|(_, v)| v).find(gray))?;
     let against = verdict.votes.iter().filter(|v| v.kind == VoteKind::UserPath).count();
     let against = u16::try_from(against).unwrap_or(u16::MAX);

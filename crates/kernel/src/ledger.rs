@@ -266,7 +266,7 @@ fn is_frozen(place: &Place, pass: Pass) -> bool {
 pub(crate) fn receives(g: &Ground, split: usize, region: RegionIx, pass: Pass) -> bool {
     let place = g.place(split, region);
     let goal = matches!(pass.to, Receivers::Goal | Receivers::Thawed);
-    let owed = || place.restored.is_some() || comes_back(g, split, region);
+    let owed = || g.restored(split, region).is_some() || comes_back(g, split, region);
     let back = || goal && owed() && g.may(split, region, MoveKind::Voluntary);
     let may = g.may(split, region, pass.kind) || back();
     if place.drain.is_some() || !may || is_frozen(place, pass) || g.q.view.held_receivers.contains(&region) {
@@ -372,7 +372,7 @@ pub(crate) fn shares(g: &Ground, ledger: &Ledger, split: usize) -> (Serving, Vec
 
 /// Where the data plane may go by itself: permitted, undrained places besides, by rings.
 pub(crate) fn spill(g: &Ground, split: usize, weights: &[Weight]) -> Vec<Vec<RegionIx>> {
-    let mut rings: Vec<(u16, Vec<RegionIx>)> = Vec::new();
+    let mut order = Vec::with_capacity(g.regions);
     let plan = g.q.state.plan.as_ref().filter(|_| g.rises(g.service_of(split)));
     let standing = plan.and_then(|p| p.split(g.class_of(split), g.group_of(split)));
     let stood =
@@ -384,16 +384,12 @@ pub(crate) fn spill(g: &Ground, split: usize, weights: &[Weight]) -> Vec<Vec<Reg
             && (g.enters(g.service_of(split), *region) || stood(region));
         let alive = fit || g.case[split] == Case::AllDown;
         let carries = weights.iter().any(|w| w.region == *region);
-        if !open || !alive || carries || !g.may(split, *region, MoveKind::Safety) {
-            continue;
-        }
-        let ring = g.ring(g.group_of(split), *region);
-        match rings.last_mut() {
-            Some((last, list)) if *last == ring => list.push(*region),
-            _ => rings.push((ring, vec![*region])),
+        if open && alive && !carries && g.may(split, *region, MoveKind::Safety) {
+            order.push(*region);
         }
     }
-    rings.into_iter().map(|(_, list)| list).collect()
+    let ring = |region: &RegionIx| g.ring(g.group_of(split), *region);
+    order.chunk_by(|a, b| ring(a) == ring(b)).map(<[RegionIx]>::to_vec).collect()
 }
 
 /// The whole plan of a ledger. A split whose ledger row did not change keeps its standing weights to the basis point.

@@ -398,24 +398,23 @@ impl<'a> Lint<'a> {
     }
 
     fn endpoints(&mut self) {
+        let before: BTreeSet<&EndpointIx> = self.input.state.plan.iter().flat_map(|p| &p.endpoints_out).collect();
+        let mut out: BTreeMap<(ServiceIx, RegionIx), u32> = BTreeMap::new();
         for e in &self.plan.endpoints_out {
             let Some(endpoint) = self.fleet.endpoints.get(e.at()) else {
                 return self.blame(Rule::Endpoints, None, None, "an unknown endpoint is left out");
             };
             let site = self.sites[endpoint.service.at() * self.fleet.regions.len() + endpoint.region.at()];
             let own = self.health.get(e.at()).map_or(Health::Unknown, |h| h.health);
-            let stood = self.input.state.plan.as_ref().is_some_and(|p| p.endpoints_out.contains(e));
+            let stood = before.contains(e);
             let worse = own == Health::Degraded && self.alone.contains(e);
             let caused = self.input.view.weighed.is_evicted(*e)
                 || own == Health::Down
                 || worse
                 || (own == Health::Unknown && stood);
-            let sibling = |o: &&tidegate_domain::EndpointIx| {
-                let o = &self.fleet.endpoints[o.at()];
-                (o.service, o.region) == (endpoint.service, endpoint.region)
-            };
-            let out = self.plan.endpoints_out.iter().filter(|o| o.at() < self.fleet.endpoints.len()).filter(sibling);
-            if !caused || out.count() >= site.total as usize {
+            let siblings = out.entry((endpoint.service, endpoint.region)).or_default();
+            *siblings += 1;
+            if !caused || *siblings >= site.total {
                 self.blame(Rule::Endpoints, None, Some(endpoint.region), "an endpoint is left out without cause");
             }
         }

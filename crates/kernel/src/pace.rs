@@ -103,7 +103,7 @@ fn tell_frozen(g: &Ground, work: &mut Work) {
         let (row, want) = (work.now.row(split), free.row(split));
         let differs = |r: RegionIx| row[r.at()] != want[r.at()];
         let owed = |r: &RegionIx| {
-            let asked = g.place(split, *r).restored.is_some() || g.returning[r.at()] || is_displaced(g, split, *r);
+            let asked = g.restored(split, *r).is_some() || g.returning[r.at()] || is_displaced(g, split, *r);
             want[r.at()] > row[r.at()] && asked
         };
         let ramping = [MoveKind::Voluntary, MoveKind::Economic].iter().any(|k| is_ramping(g, split, *k));
@@ -243,7 +243,7 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
     if gains.is_empty() || work.was_moved(split) || work.has_stepped(split) || drained(g, &work.now, split) > 0 {
         return;
     }
-    let back = |r: &RegionIx| g.place(split, *r).restored.is_some() || comes_back(g, split, *r);
+    let back = |r: &RegionIx| g.restored(split, *r).is_some() || comes_back(g, split, *r);
     let asked: Vec<RegionIx> = gains.iter().copied().filter(|r| !ruled && back(r)).collect();
     if asked.is_empty() && !ruled && g.is_weighed(split) {
         return;
@@ -255,7 +255,7 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
         MoveKind::Economic => economic_gate(g, split, &row, want, &gains, unrest),
         MoveKind::Safety | MoveKind::Voluntary => {
             // a return begins when what moved before has settled: its goal may still change
-            let since = gains.iter().filter_map(|r| g.place(split, *r).restored).max();
+            let since = gains.iter().filter_map(|r| g.restored(split, *r)).max();
             let until = unrest.delays(g, split, &gains, since);
             until.map(|until| (Reason::Unsettled { left: until.since(g.q.now) }, Some(until)))
         }

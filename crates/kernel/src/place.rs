@@ -5,6 +5,7 @@
 
 use crate::health::Judgement;
 use crate::ledger::Ledger;
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     Blame, ClassIx, EndpointIx, Fleet, GroupIx, Health, Jurisdiction, Mask, Millis, Mono, MoveKind, PathFrom, RegionIx,
@@ -41,10 +42,8 @@ pub(crate) struct Place {
     pub(crate) living: u32,
     /// The drain that asks it to carry nothing.
     pub(crate) drain: Option<u64>,
-    /// When a person last gave leave to fill it again.
-    pub(crate) restored: Option<Wall>,
-    /// Since when an endpoint there serves without a break; none serves: none.
-    pub(crate) serves_since: Option<Mono>,
+    /// Its first endpoint, where it has any.
+    pub(crate) first: EndpointIx,
     /// It was Down in the judgement before this one as well.
     pub(crate) was_out: bool,
     /// Degraded, and to be left step by step.
@@ -66,8 +65,7 @@ impl Place {
         total: 0,
         living: 0,
         drain: None,
-        restored: None,
-        serves_since: None,
+        first: EndpointIx(0),
         was_out: true,
         answering: 0,
         evicted: 0,
@@ -120,6 +118,10 @@ pub(crate) struct Ground<'a> {
     pub(crate) groups: usize,
     /// Service × region.
     places: Vec<Place>,
+    /// The same: when a person last gave leave to fill it again. Empty where nobody has.
+    restored: Vec<Option<Wall>>,
+    /// The same: since when an endpoint there serves without a break. Asked only while something is on its way up.
+    serves_since: OnceCell<Vec<Option<Mono>>>,
     /// By split: looked up, because that is done some millions of times in a cycle.
     whose: Vec<(ClassIx, GroupIx, ServiceIx)>,
     /// Class × region.
@@ -163,6 +165,8 @@ pub(crate) struct Ground<'a> {
     long_out: bool,
     /// Some place is lost, not known, drained or frozen.
     pub(crate) any_away: bool,
+    /// Some place is Degraded.
+    any_slow: bool,
     /// Some place is frozen.
     pub(crate) any_frozen: bool,
     /// Services of which a whole place is on its way up.
@@ -184,6 +188,8 @@ impl<'a> Ground<'a> {
             regions,
             groups,
             places: Vec::new(),
+            restored: Vec::new(),
+            serves_since: OnceCell::new(),
             whose: (f.classes.iter().enumerate())
                 .flat_map(|(c, class)| (0..groups).map(move |group| (c.into(), group.into(), class.service)))
                 .collect(),
@@ -208,6 +214,7 @@ impl<'a> Ground<'a> {
             all_up: true,
             long_out: false,
             any_away: false,
+            any_slow: false,
             any_frozen: false,
             service_rising: BTreeSet::new(),
             region_rising: vec![false; regions],
@@ -258,6 +265,10 @@ impl<'a> Ground<'a> {
     #[inline]
     pub(crate) fn ring(&self, group: GroupIx, region: RegionIx) -> u16 {
         self.rings[group.at() * self.regions + region.at()]
+    }
+    /// When a person last gave leave to fill the place again.
+    pub(crate) fn restored(&self, split: usize, region: RegionIx) -> Option<Wall> {
+        self.restored.get(self.service_of(split).at() * self.regions + region.at()).copied().flatten()
     }
     /// Regions in the split's order of preference.
     #[inline]
@@ -397,6 +408,7 @@ impl<'a> Ground<'a> {
             let at = e.service.at() * self.regions + e.region.at();
             let place = &mut self.places[at];
             let judged = self.q.judged.endpoints.get(i).copied().unwrap_or_default();
+            place.first = if place.total == 0 { i.into() } else { place.first };
             place.total += 1;
             if self.q.view.weighed.is_evicted(i.into()) {
                 place.evicted += 1;
@@ -418,11 +430,7 @@ impl<'a> Ground<'a> {
                     climbing[at] |= judged.well_since.is_some_and(|s| s != crate::health::PRESUMED_WELL);
                     place.was_out &= self.q.state.endpoints.get(i).is_some_and(|h| h.health == Health::Down);
                     self.all_up = false;
-                    continue;
                 }
-            }
-            if judged.health != Health::Unknown {
-                place.serves_since = place.serves_since.into_iter().chain([judged.since]).min();
             }
         }
         self.lay_stands(seen, &climbing);
@@ -449,6 +457,7 @@ impl<'a> Ground<'a> {
                 living if degraded * 2 >= living => Stand::Slow,
                 _ => Stand::Fit,
             };
+            self.any_slow |= place.stand == Stand::Slow;
             self.long_out |= place.stand == Stand::Out && place.was_out;
             self.any_away |= matches!(place.stand, Stand::Out | Stand::Held | Stand::Unsure);
             if climbing[at] {
@@ -492,7 +501,7 @@ impl<'a> Ground<'a> {
             let drains = view.intents.drains.iter().filter(|d| d.until.is_none_or(|u| u > view.wall));
             place.drain = drains.filter(|d| about(d.service) && covers(d.scope, r)).map(|d| d.id).min();
             let restores = view.intents.restores.iter().filter(|x| x.ends() > view.wall);
-            place.restored = restores.filter(|x| about(x.service) && covers(x.scope, r)).map(|x| x.at).max();
+            self.restored.push(restores.filter(|x| about(x.service) && covers(x.scope, r)).map(|x| x.at).max());
             self.any_away |= place.drain.is_some() && place.stand != Stand::Empty;
         }
     }
@@ -517,10 +526,10 @@ impl<'a> Ground<'a> {
     fn lay_gray(&mut self) {
         let f = self.q.fleet;
         let n = self.regions.max(1);
-        if self.places.iter().all(|p| p.stand != Stand::Slow) {
+        if !self.any_slow {
             return;
         }
-        let since = self.degraded_since();
+        let since = self.since(|_, health| health == Health::Degraded);
         let fails = |at: usize| self.is_failing(ServiceIx::from(at / n), RegionIx::from(at % n));
         let mut slow: Vec<(usize, bool)> = (0..self.places.len())
             .filter(|at| self.places[*at].stand == Stand::Slow)
@@ -548,11 +557,11 @@ impl<'a> Ground<'a> {
         let failing = |b: &Blame| b.health == Health::Down && (b.service, b.region) == (service, region);
         self.q.judged.blamed.iter().any(failing)
     }
-    /// Service × region: since when the first of its Degraded endpoints is so.
-    fn degraded_since(&self) -> Vec<Option<Mono>> {
+    /// Service × region: since when the first of such endpoints has its verdict.
+    fn since(&self, such: impl Fn(EndpointIx, Health) -> bool) -> Vec<Option<Mono>> {
         let mut since: Vec<Option<Mono>> = vec![None; self.places.len()];
-        for (e, judged) in self.q.fleet.endpoints.iter().zip(&self.q.judged.endpoints) {
-            if judged.health == Health::Degraded {
+        for (i, (e, judged)) in self.q.fleet.endpoints.iter().zip(&self.q.judged.endpoints).enumerate() {
+            if such(i.into(), judged.health) {
                 let at = &mut since[e.service.at() * self.regions + e.region.at()];
                 *at = at.iter().copied().chain([judged.since]).min();
             }
@@ -600,13 +609,13 @@ impl<'a> Ground<'a> {
         let all_down: BTreeSet<ClassIx> = self.q.judged.all_down.iter().copied().collect();
         for split in 0..f.classes.len() * self.groups {
             let (class, group) = (self.class_of(split), self.group_of(split));
-            let lawful = || self.order[group.at()].iter().filter(|r| self.lawful(split, **r));
+            let lawful = || (0..self.regions).map(RegionIx::from).filter(|r| self.lawful(split, *r));
             let width = lawful().count();
             // The verdicts know of no notice: beside what is only out of sight, that is all down too.
             let noticed = |p: &Place| p.stand == Stand::Out && p.evicted > 0;
             let serving = lawful().any(|r| {
-                let place = self.place(split, *r);
-                let unsure = place.stand == Stand::Unsure && lawful().any(|r| noticed(self.place(split, *r)));
+                let place = self.place(split, r);
+                let unsure = place.stand == Stand::Unsure && lawful().any(|r| noticed(self.place(split, r)));
                 place.drain.is_none() && !matches!(place.stand, Stand::Out | Stand::Cut) && !unsure
             });
             let all_down = (all_down.contains(&class) && !self.is_held(self.service_of(split))) || !serving;
@@ -647,18 +656,24 @@ impl<'a> Ground<'a> {
         if self.is_held(self.service_of(split)) || !on.any(still_out) {
             return None;
         }
-        let places = self.ranked(split).iter().filter(|r| self.lawful(split, **r)).map(|r| self.place(split, *r));
-        let first = places.filter(|p| p.drain.is_none()).filter_map(|p| p.serves_since).min()?;
+        let places =
+            self.ranked(split).iter().filter(|r| self.lawful(split, **r) && self.place(split, **r).drain.is_none());
+        let first = places.filter_map(|r| self.serves_since(self.service_of(split), *r)).min()?;
         let until = first + Millis(self.q.fleet.rules.up_after.0 * WAKING_TIMES);
         Some(until).filter(|u| *u > self.q.now)
     }
     /// A place that lives enters the spill order when nothing else of its service is on its way up any more, so that
     /// what comes back together enters together; at the latest when it has lived as long as the slow way up takes.
+    #[inline]
     pub(crate) fn enters(&self, service: ServiceIx, region: RegionIx) -> bool {
         !self.rising.contains(&service) || self.enters_at(service, region).is_none_or(|at| at <= self.q.now)
     }
     fn enters_at(&self, service: ServiceIx, region: RegionIx) -> Option<Mono> {
-        self.place_of(service, region).serves_since.map(|since| since + self.q.fleet.rules.up_after)
+        self.serves_since(service, region).map(|since| since + self.q.fleet.rules.up_after)
+    }
+    fn serves_since(&self, service: ServiceIx, region: RegionIx) -> Option<Mono> {
+        let serves = |e: EndpointIx, _| matches!(self.health_of(e), Health::Healthy | Health::Degraded);
+        self.serves_since.get_or_init(|| self.since(serves))[service.at() * self.regions + region.at()]
     }
     /// When the next place would enter by time alone.
     pub(crate) fn next_entry(&self) -> Option<Mono> {

@@ -12,6 +12,8 @@ use tidegate_domain::{MoveKind, RegionIx, ServiceIx};
 
 /// Searches of one cycle at most: a fleet that sheds in more places than this is planned by the plain order alone.
 const SEARCHES_MAX: usize = 128;
+/// A search looks at every split in every region. All of a cycle look at so many, or the safety move would wait seconds for them.
+const LOOKS_MAX: usize = 2_000_000;
 /// A chain must carry this much of the shed split, in basis points: less is rounding.
 const WORTH_A_CHAIN: u16 = 20;
 /// And this much where nothing has just happened to the split.
@@ -41,7 +43,7 @@ enum End {
 /// Tries chains for every split that would be shed, the highest class first.
 pub(crate) fn run(g: &Ground, work: &mut Work, noise: &[Load]) {
     let noise = noise.iter().copied().max().unwrap_or(0);
-    let mut searches = SEARCHES_MAX;
+    let mut searches = (LOOKS_MAX / (g.sequence.len() * g.regions).max(1)).clamp(2, SEARCHES_MAX);
     for split in g.sequence.iter().copied() {
         let movable = g.case[split] == Case::Open && !g.is_held(g.service_of(split)) && quantum(g, split) > 0;
         if !movable || work.now.loose[split] == 0 {

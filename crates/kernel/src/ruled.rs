@@ -32,7 +32,7 @@ pub(crate) fn coming_back(g: &Ground, split: usize, now: &Ledger) -> Vec<(Region
         return Vec::new();
     }
     let pass = Pass { kind: MoveKind::Voluntary, capped: false, to: Receivers::Fit };
-    let asked = |r: &RegionIx| g.place(split, *r).restored.is_some() || comes_back(g, split, *r);
+    let asked = |r: &RegionIx| g.restored(split, *r).is_some() || comes_back(g, split, *r);
     let owed = |r: RegionIx| {
         let missing = displaced_share(g, split, r)?.get().saturating_sub(now.get(split, r));
         Some((r, now.room(g, split, r, missing))).filter(|(_, owed)| *owed > 0 && receives(g, split, r, pass))

@@ -27,13 +27,16 @@ pub(super) fn strike(
     now: Mono,
 ) -> (Vec<CutOff>, Option<Mono>) {
     let since = |m: &Member<'_>| before.iter().find(|c| c.vantage == m.vantage).map_or(now, |c| c.since);
+    let sizes = std::cell::LazyCell::new(|| sizes(fleet));
     let mut found = Vec::new();
     for m in roll.iter() {
         let report = view.reports.get(m.vantage.at()).and_then(Option::as_ref);
         let cause = match m.targets {
             None if m.unfit == VoteKind::CutOff => report.map(references),
             None => None,
-            Some(targets) => contradicted(fleet, roll, m, targets),
+            // nearly everybody, nearly always; a fold, unlike `any`, looks at many in one instruction
+            Some(targets) if !targets.iter().fold(false, |any, t| any | (*t == TargetState::Failing)) => None,
+            Some(targets) => contradicted(fleet, roll, m, targets, sizes[m.region.at()]),
         };
         found.extend(cause.map(|cause| CutOff { vantage: m.vantage, since: since(m), cause, well_since: None }));
     }
@@ -80,14 +83,19 @@ fn references(report: &VantageReport) -> CutOffCause {
 
 /// Whether the others, where they stand outside the target's region, see well nearly all that `m` calls failing. Targets in
 /// its own region are no part of it: there its vote counts for nothing, and a cut at the region's border does not show.
-fn contradicted(fleet: &Fleet, roll: &[Member<'_>], m: &Member<'_>, targets: &[TargetState]) -> Option<CutOffCause> {
+fn contradicted(
+    fleet: &Fleet,
+    roll: &[Member<'_>],
+    m: &Member<'_>,
+    targets: &[TargetState],
+    in_own: usize,
+) -> Option<CutOffCause> {
     // of providers' APIs, which follow the endpoints, a vantage may see more or less than of places
     let targets = &targets[..targets.len().min(fleet.endpoints.len())];
     let own = |(i, _): &(usize, &TargetState)| fleet.endpoints.get(*i).is_none_or(|e| e.region == m.region);
     let failing = targets.iter().filter(|t| **t == TargetState::Failing).count();
     let seen = targets.iter().filter(|t| **t != TargetState::Unseen).count();
-    // nearly everybody, nearly always: at a glance
-    if failing == 0 || (failing as u64) * 100 < (seen.saturating_sub(in_own(fleet, m)) as u64) * CONTRADICTED_PERCENT {
+    if failing == 0 || (failing as u64) * 100 < (seen.saturating_sub(in_own) as u64) * CONTRADICTED_PERCENT {
         return None;
     }
     let mut all = 0_u32;
@@ -112,8 +120,11 @@ fn contradicted(fleet: &Fleet, roll: &[Member<'_>], m: &Member<'_>, targets: &[T
 }
 
 /// How many endpoints stand in the region of `m`.
-fn in_own(fleet: &Fleet, m: &Member<'_>) -> usize {
-    fleet.endpoints.iter().filter(|e| e.region == m.region).count()
+/// By region: its endpoints.
+fn sizes(fleet: &Fleet) -> Vec<usize> {
+    let mut sizes = vec![0; fleet.regions.len()];
+    fleet.endpoints.iter().for_each(|e| sizes[e.region.at()] += 1);
+    sizes
 }
 
 /// How many others see `target` answer, where these are two thirds of the others who have an opinion, of two providers.

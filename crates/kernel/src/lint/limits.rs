@@ -1,7 +1,8 @@
 //! I8 and the order of shedding: every region's load added up anew.
 
 use super::{Lint, Rule, shed};
-use tidegate_domain::{ClassSplit, Health, RegionIx, Serving};
+use std::collections::BTreeMap;
+use tidegate_domain::{ClassSplit, Health, RegionIx, ServiceIx, Serving};
 
 /// Rounding that a shed split may leave unused, in basis points of its demand.
 const SLACK: u128 = 150;
@@ -39,14 +40,12 @@ pub(super) fn check(lint: &mut Lint) {
         own[service * n + r]
             <= before[service * n + r].min(limit[r] * u128::from(living) / u128::from(site.total.max(1)))
     };
-    let mut over = Vec::new();
-    for r in 0..n {
-        let services =
-            (0..f.services.len()).filter(|s| own[s * n + r] > 0 && own[s * n + r] > usable(*s, r) && !keeps(*s, r));
-        if !excused[r] && (load[r] > limit[r] || services.count() > 0) {
-            over.push(r);
-        }
+    let mut is_over: Vec<bool> = load.iter().zip(&limit).map(|(load, limit)| load > limit).collect();
+    for (at, here) in own.iter().enumerate().filter(|(_, here)| **here > 0) {
+        is_over[at % n] |= *here > usable(at / n, at % n) && !keeps(at / n, at % n);
     }
+    let over: Vec<usize> = (0..n).filter(|r| is_over[*r] && !excused[*r]).collect();
+    let movable = std::cell::LazyCell::new(|| Movable::of(lint, &demand));
     let mut unfair = Vec::new();
     // a paced step of this very cycle may have freed the room after the safety tier had passed
     let unpaced = lint.moves.values().all(|m| m.kind == tidegate_domain::MoveKind::Safety);
@@ -58,7 +57,7 @@ pub(super) fn check(lint: &mut Lint) {
             }
             for r in (0..n).filter(|r| open(lint, s, RegionIx::from(*r))) {
                 let service = lint.service(s.class).at();
-                let (lower, siblings) = lower_load(lint, &demand, s, r);
+                let (lower, siblings) = movable.below(lint, s, r);
                 let all_room = limit[r].saturating_sub(load[r]) + lower;
                 let own_room = usable(service, r).saturating_sub(own[service * n + r]) + siblings;
                 if all_room.min(own_room) > demand[i] * 10_000 * SLACK + slack[r] && unpaced {
@@ -122,17 +121,28 @@ fn open(lint: &Lint, s: &ClassSplit, r: RegionIx) -> bool {
         && !lint.input.view.held_receivers.contains(&r)
 }
 
-/// What lower classes that could be moved or shed put on a region: all services, and the split's own.
-fn lower_load(lint: &Lint, demand: &[u128], s: &ClassSplit, r: usize) -> (u128, u128) {
-    let priority = |c: tidegate_domain::ClassIx| lint.fleet.classes[c.at()].priority;
-    let (mut all, mut own) = (0, 0);
-    for (i, o) in lint.plan.splits.iter().enumerate() {
-        if priority(o.class) > priority(s.class) && !lint.is_held(o.class) && !lint.is_all_down(o.class) {
-            let share = u128::from(o.share(RegionIx::from(r)).get());
-            let here = demand[i] * u128::from(10_000 - shed(o)) * share;
-            all += here;
-            own += if lint.service(o.class) == lint.service(s.class) { here } else { 0 };
+/// The load that could be moved or shed, by region, service (none: all) and priority.
+struct Movable(BTreeMap<(usize, Option<ServiceIx>, u8), u128>);
+
+impl Movable {
+    fn of(lint: &Lint, demand: &[u128]) -> Self {
+        let mut sums = BTreeMap::new();
+        let splits = lint.plan.splits.iter().zip(demand);
+        for (s, demand) in splits.filter(|(s, _)| !lint.is_held(s.class) && !lint.is_all_down(s.class)) {
+            let class = &lint.fleet.classes[s.class.at()];
+            for (w, whose) in s.weights.iter().flat_map(|w| [(w, None), (w, Some(class.service))]) {
+                *sums.entry((w.region.at(), whose, class.priority)).or_default() +=
+                    demand * u128::from(10_000 - shed(s)) * u128::from(w.share.get());
+            }
         }
+        Self(sums)
     }
-    (all, own)
+
+    /// What lower classes put on a region: all services, and the split's own.
+    fn below(&self, lint: &Lint, s: &ClassSplit, r: usize) -> (u128, u128) {
+        let class = &lint.fleet.classes[s.class.at()];
+        let Some(next) = class.priority.checked_add(1) else { return (0, 0) };
+        let sum = |whose| self.0.range((r, whose, next)..=(r, whose, u8::MAX)).map(|(_, load)| load).sum();
+        (sum(None), sum(Some(class.service)))
+    }
 }
