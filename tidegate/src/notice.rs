@@ -60,11 +60,12 @@ pub(crate) enum Cloud {
 }
 
 /// One server, and no other in its place.
-struct Server<'a>(&'a str, Client);
+struct Server<'a>(&'a str, &'a Global);
 
 pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Failure> {
-    let one = |url: &String| Client::new(&Global { server: vec![url.clone()], ..global.clone() });
-    let servers = global.server.iter().map(|url| Ok(Server(url, one(url)?))).collect::<Result<Vec<_>, Failure>>()?;
+    // A file that cannot be read is told once, and not for each server.
+    Client::new(global)?;
+    let servers: Vec<Server> = global.server.iter().map(|url| Server(url, global)).collect();
     let (endpoint, for_ms, reason) = match verb {
         NoticeVerb::Watch { endpoint, cloud, metadata } => {
             return keep_watch(&servers, endpoint, *cloud, metadata.as_deref()).await;
@@ -147,7 +148,9 @@ fn say_anew(last: &mut String, now: String) {
 impl Server<'_> {
     async fn tell(&self, wish: &NoticeRequest) -> Result<Done, Failure> {
         let silent = |_| Failure::new(format!("no answer within {PATIENCE:?}"), "it may be said again").retryable();
-        timeout(PATIENCE, self.1.post("/v1/notices", wish)).await.map_err(silent)?
+        // Anew each time: a watcher outlives its first token and certificate.
+        let client = Client::new(&Global { server: vec![self.0.to_owned()], ..self.1.clone() })?;
+        timeout(PATIENCE, client.post("/v1/notices", wish)).await.map_err(silent)?
     }
 
     fn said(&self, answer: Result<Done, Failure>) -> String {

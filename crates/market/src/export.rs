@@ -31,6 +31,7 @@ impl Market {
         }
         let none = || ApiError::new(Code::NotFound, "this server has no history", "`tidegate cost feeds` says why");
         let history = self.history.get().ok_or_else(none)?;
+        let _turn = self.exporting.acquire().await;
         self.flush().await;
         let (this, mut csv) = (Arc::clone(self), Vec::new());
         let written = match what {

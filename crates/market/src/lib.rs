@@ -29,7 +29,8 @@ use tidegate_controller::{Input, Model, Now};
 use tidegate_domain::{Fact, Reading, Signal};
 use tidegate_record::KeptBooks;
 use tidegate_signals::{Batch, Feeds, History, HistorySettings, Settings};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinError;
 
 /// The controller's picture is looked at so often; no tick is shorter.
 const LOOK: Duration = Duration::from_millis(100);
@@ -69,6 +70,10 @@ pub struct Market {
     meter: Mutex<Meter>,
     /// Why the last write failed.
     unkept: Mutex<Option<String>>,
+    /// Held by the one answer that is being computed.
+    computing: Arc<Semaphore>,
+    /// And by the one export that is being made.
+    exporting: Semaphore,
 }
 
 impl Market {
@@ -76,7 +81,22 @@ impl Market {
     #[must_use]
     pub fn new(inputs: mpsc::Sender<Input>, now: fn() -> Now) -> Self {
         let (opened, history, newest, meter, unkept) = Default::default();
-        Self { inputs, now, opened, history, newest, meter, unkept }
+        let (computing, exporting) = (Arc::new(Semaphore::new(1)), Semaphore::new(1));
+        Self { inputs, now, opened, history, newest, meter, unkept, computing, exporting }
+    }
+
+    /// Computes an answer that may take seconds, one at a time: however many ask, they take one core from the loop.
+    ///
+    /// # Errors
+    /// When `work` has panicked.
+    pub async fn in_turn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+        let turn = Arc::clone(&self.computing).acquire_owned().await;
+        tokio::task::spawn_blocking(move || {
+            // It goes with the work, which does not end when its asker hangs up.
+            let _turn = turn;
+            work()
+        })
+        .await
     }
 
     /// Starts the feeds; once. `store` is the store's directory, if it has one. Gives the books of before, which the controller
@@ -226,4 +246,20 @@ fn figure(fact: &Fact) -> Option<(String, &'static str)> {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_domain::{Mono, Wall};
+
+    #[tokio::test]
+    async fn an_asker_that_hangs_up_keeps_its_turn_until_its_work_ends() {
+        let market = Market::new(mpsc::channel(1).0, || Now { mono: Mono(0), wall: Wall(0) });
+        let (end, ended) = std::sync::mpsc::channel::<()>();
+        assert!(tokio::time::timeout(Duration::ZERO, market.in_turn(move || ended.recv())).await.is_err());
+        assert_eq!(market.computing.available_permits(), 0);
+        drop(end);
+        assert_eq!(market.in_turn(|| 7).await.unwrap(), 7);
+    }
 }

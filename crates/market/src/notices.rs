@@ -6,6 +6,9 @@ use tidegate_api::{ApiError, Code, Done, NoticeRequest, VERSION};
 use tidegate_controller::{Input, Model};
 use tidegate_domain::{Fact, Millis, Reading};
 
+/// A machine's own notice lasts so long at least: each beginning and end is a decision, and an entry of the journal.
+const OWN_LEAST: Millis = Millis(60_000);
+
 /// The role that this caller needs. A machine may take out itself alone, which it could also do by stopping.
 #[must_use]
 pub fn role_for(wish: &NoticeRequest, subject: &str, has: Role) -> Role {
@@ -15,6 +18,12 @@ pub fn role_for(wish: &NoticeRequest, subject: &str, has: Role) -> Role {
 fn meant<'a>(model: &'a Model, name: &str) -> Vec<&'a str> {
     let all = model.fleet.endpoints.iter().filter(|e| e.name.as_str() == name || e.host == name);
     all.map(|e| e.name.as_str()).collect()
+}
+
+/// A notice under another name that takes out one of the same endpoints: its host's, or one of the host's endpoints'.
+fn also<'a>(model: &'a Model, name: &str) -> Option<&'a String> {
+    let own = meant(model, name);
+    model.economy.notices.keys().find(|other| *other != name && meant(model, other).iter().any(|e| own.contains(e)))
 }
 
 impl Market {
@@ -34,11 +43,15 @@ impl Market {
             return Err(ApiError::new(Code::BadRequest, "a notice lasts an hour at most", lift).into());
         }
         let (stood, stands) = (model.economy.notices.contains_key(&endpoint), lasting.0 > 0);
+        let lasting = if stands && !stood && by == endpoint { lasting.max(OWN_LEAST) } else { lasting };
         let changed = stood != stands && !wish.dry_run;
         let said = match (wish.dry_run, stands) {
             (true, _) => format!("a notice for {names} would be taken"),
             (false, true) => format!("nothing goes to {names} for {lasting} at least"),
-            (false, false) => format!("no notice stands for {endpoint}"),
+            (false, false) => match also(model, &endpoint) {
+                Some(other) => format!("a notice for {other} still stands: withdraw it by that name"),
+                None => format!("no notice stands for {endpoint}"),
+            },
         };
         if changed {
             let (by, reason) = (by.to_owned(), wish.reason.clone());

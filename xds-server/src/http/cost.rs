@@ -13,7 +13,7 @@ type Shared = State<std::sync::Arc<App>>;
 #[utoipa::path(get, path = "/v1/cost/explain/{service}", params(("service" = String, Path)), responses((status = 200, body = api::CostExplanation)))]
 pub(super) async fn explain(_: Caller, app: Shared, Named(service): Named<String>) -> Answered<api::CostExplanation> {
     let model = app.model()?;
-    let sheets = tokio::task::spawn_blocking(move || market::explain(&model, &service, clock::now()));
+    let sheets = app.market.in_turn(move || market::explain(&model, &service, clock::now()));
     Ok(Json(sheets.await.map_err(|e| broken(&e))??))
 }
 

@@ -61,7 +61,7 @@ pub(super) async fn what_if(_: Caller, State(app): State<Arc<App>>, asked: Asked
     let model = app.model()?;
     // A whole plan: too long for a thread that serves sockets.
     let planned = move || (asked.0.answer(&model, clock::now()), model);
-    let (traffic, model) = tokio::task::spawn_blocking(planned).await.map_err(|e| broken(&e))?;
+    let (traffic, model) = app.market.in_turn(planned).await.map_err(|e| broken(&e))?;
     let traffic = traffic.map_err(tidegate_peers::refusal)?;
     Ok(Json(app.databases.what_if(&model, traffic)?))
 }
