@@ -184,7 +184,7 @@ pub(crate) struct Money {
     pub spike_to_move_ms: Option<i64>,
     /// The dearest hour, in millionths of a dollar.
     pub hourly_peak_micros: i64,
-    /// The last one.
+    /// The first one after the move, while the spike lasts; the last one where nothing moved.
     pub hourly_end_micros: i64,
     /// Its requests at Azure in the last 5 s.
     pub left_at_azure: u64,
@@ -207,7 +207,8 @@ pub(crate) struct Storm {
     pub notice_to_empty_ms: i64,
     /// Of what other regions gained, the part of the one that gained most, in basis points.
     pub largest_gain_bps: u64,
-    /// Spans of 5 s in which the machines without a notice were given more than their part of the pool's limit.
+    /// Spans of 5 s in which the machines without a notice were given more than their part of the pool's limit, or any
+    /// region more than its own.
     pub spans_over_limit: u64,
 }
 

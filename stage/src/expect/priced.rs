@@ -35,7 +35,7 @@ pub(super) fn broken(row: &StoryRow) -> Vec<String> {
             ),
             (storm.notice_to_empty_ms < 5_000, "a machine got requests 5 s after its notice"),
             (storm.largest_gain_bps <= 8_000, "a stampede: one region took more than 80 % of what left"),
-            (storm.spans_over_limit == 0, "the machines that stayed were over their limit"),
+            (storm.spans_over_limit == 0, "a region, or the machines that stayed, were over their limit"),
         ]);
     }
     if name == PAYROLL {

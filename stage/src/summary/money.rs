@@ -20,6 +20,7 @@ impl Run {
     /// None where nothing was ruled.
     pub(super) fn money(&self, story: &StorySpan) -> Option<Money> {
         let (mut m, mut moving, (_, end)) = (Money::default(), BTreeMap::new(), story.span());
+        let mut arrived = false;
         for line in &self.said {
             let ServerLine::Ruled { t_ns, class, group, hourly_micros, ruling } = line else { continue };
             let goes = ruling.outcome == "moves";
@@ -34,8 +35,11 @@ impl Run {
                 m.moves += u64::from(begins);
                 m.spike_to_move_ms =
                     m.spike_to_move_ms.or(story.spiked.filter(|_| begins).map(|at| ms_between(at, *t_ns)));
-                (m.hourly_peak_micros, m.hourly_end_micros) =
-                    (m.hourly_peak_micros.max(*hourly_micros), *hourly_micros);
+                if !arrived {
+                    (m.hourly_peak_micros, m.hourly_end_micros) =
+                        (m.hourly_peak_micros.max(*hourly_micros), *hourly_micros);
+                }
+                arrived |= m.moves > 0 && !goes;
             }
         }
         if moving.is_empty() {
@@ -64,11 +68,12 @@ impl Run {
         let gains: Vec<u64> = regions.iter().map(|r| load(&r.name, end).saturating_sub(load(&r.name, first))).collect();
         // A fifth is left for chance: a few machines get a few hundred requests, by weights that are odds.
         let spared = machines.saturating_sub(story.noticed.len() as u64);
-        let limit = pool.safe_milli_rps * spared / machines * (SPAN_NS / 1_000_000_000) / 1_000 * 6 / 5;
+        let limit = |milli_rps: u64| milli_rps * (SPAN_NS / 1_000_000_000) / 1_000 * 6 / 5;
         let over = |from: &u64| {
-            self.served_in(POOL, *from, from + SPAN_NS).filter(|s| !story.noticed.contains_key(&s.endpoint)).count()
-                as u64
-                > limit
+            let stayed =
+                self.served_in(POOL, *from, from + SPAN_NS).filter(|s| !story.noticed.contains_key(&s.endpoint));
+            stayed.count() as u64 > limit(pool.safe_milli_rps * spared / machines)
+                || regions.iter().any(|r| load(&r.name, from + SPAN_NS) > limit(r.safe_milli_rps))
         };
         Some(Storm {
             machines,
