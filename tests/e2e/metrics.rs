@@ -60,7 +60,7 @@ async fn every_metric_of_the_alert_rules_is_there_during_an_outage() -> Result<(
 
 #[test]
 fn the_alert_rules_pass_promtool() -> Result<()> {
-    for (verb, file) in [("check", "alerts.yml"), ("test", "alerts_test.yml")] {
+    for (verb, file) in [("check", "alerts.yml"), ("test", "alerts_test.yml"), ("test", "cost_alerts_test.yml")] {
         let out = match Command::new("promtool").args([verb, "rules"]).arg(rules(file)?).output() {
             Ok(out) => out,
             Err(_) if !real_parts_required() => {

@@ -25,7 +25,9 @@ fn files(path: &Path, into: &mut Vec<PathBuf>) {
         let wanted = ["md", "yml", "yaml", "service", "rs"];
         let wanted = path.extension().is_some_and(|e| wanted.iter().any(|w| e == *w));
         // A test's text is no hint.
-        let test = ["tests.rs", "alerts_test.yml", "printed.rs"].iter().any(|name| path.ends_with(name));
+        let test = ["tests.rs", "alerts_test.yml", "cost_alerts_test.yml", "printed.rs"]
+            .iter()
+            .any(|name| path.ends_with(name));
         if wanted && !test {
             into.push(path.to_owned());
         }

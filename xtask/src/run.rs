@@ -23,10 +23,11 @@ fn build_programs() -> Result<()> {
     cargo("build", &["--bins"], &[]).context("the programs do not build")
 }
 
+/// Not by `cargo run`: for one package it would choose other features, and build the dependencies anew.
 fn stage(args: &[&str]) -> Result<()> {
-    let mut all = vec!["run", "--quiet", "--package", "tidegate-stage", "--bin", "tidegate-stage", "--"];
-    all.extend(args);
-    run("cargo", &all)
+    build_programs()?;
+    let target = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
+    run(&format!("{target}/debug/tidegate-stage"), args)
 }
 
 /// Flags of the demo that name a file or folder.
@@ -62,7 +63,6 @@ fn whole(args: &[String], paths: &[&str], is_path: fn(&Path) -> bool) -> Result<
 pub(crate) fn demo(args: &[String]) -> Result<()> {
     setup::setup(false)?;
     let args = whole(args, DEMO_PATHS, |_| true)?;
-    build_programs()?;
     let mut all = vec!["demo"];
     all.extend(args.iter().map(String::as_str));
     stage(&all)
@@ -125,7 +125,6 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
     setup::setup(false)?;
     match name {
         "failover" | "stories" => {
-            build_programs()?;
             let mut all = vec!["bench", name];
             all.extend(rest);
             stage(&all)

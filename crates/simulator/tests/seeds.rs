@@ -6,6 +6,10 @@ use tidegate_simulator::run::{self, Outcome, Together};
 use tidegate_simulator::scenario::Scenario;
 use tidegate_simulator::units::SECOND;
 
+/// As in the program.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Too dear to be dealt out: so much is changed in the file that one seed takes seconds. What is expected stays.
 const LIGHTER: &[(&str, &[(&str, &str)])] = &[
     // One of its three splits.
