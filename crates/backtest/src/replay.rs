@@ -121,22 +121,8 @@ impl<'a> Shell<'a> {
             ramps: BTreeSet::new(),
             done: Replay { mask: asked.mask, evaluations: asked.decisions.len(), ..Replay::default() },
         };
-        let empty = Loaded {
-            end_revision: 0,
-            end: tidegate_record::Link::default(),
-            term: 0,
-            committed: None,
-            fleet_then: None,
-            decision_sequence: 0,
-            decision: None,
-            intents: None,
-            rollout: None,
-            trial: None,
-            documents: None,
-            candidate: Candidate { fleet: Arc::clone(fleet), bundle: Arc::clone(&policy.bundle), sources: Vec::new() },
-            version: "backtest".to_owned(),
-        };
-        shell.turn(0, Input::Loaded(Box::new(empty)));
+        let candidate = Candidate { fleet: Arc::clone(fleet), bundle: Arc::clone(&policy.bundle), sources: Vec::new() };
+        shell.turn(0, Input::Loaded(Box::new(Loaded::empty(candidate, "backtest"))));
         (1..early).for_each(|n| shell.turn(n * tick, Input::Tick));
         Ok(shell)
     }

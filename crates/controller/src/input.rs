@@ -546,3 +546,25 @@ pub struct Loaded {
     /// Version of the server's program.
     pub version: String,
 }
+
+impl Loaded {
+    /// Of a store that nobody has written to, for a shell that keeps none.
+    #[must_use]
+    pub fn empty(candidate: Candidate, version: &str) -> Self {
+        Self {
+            end_revision: 0,
+            end: Link::default(),
+            term: 0,
+            committed: None,
+            fleet_then: None,
+            decision_sequence: 0,
+            decision: None,
+            intents: None,
+            rollout: None,
+            trial: None,
+            documents: None,
+            candidate,
+            version: version.to_owned(),
+        }
+    }
+}

@@ -52,10 +52,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("tidegate-xds", &[]),
     ("tidegate-translate", &["tidegate-xds", "tidegate-proto"]),
     ("tidegate-controller", &["tidegate-kernel", "tidegate-policy", "tidegate-record", "tidegate-store"]),
-    (
-        "tidegate-backtest",
-        &["tidegate-config", "tidegate-controller", "tidegate-kernel", "tidegate-policy", "tidegate-record"],
-    ),
+    ("tidegate-backtest", &["tidegate-config", "tidegate-controller", "tidegate-kernel", "tidegate-policy"]),
     ("tidegate-backup", &["tidegate-controller", "tidegate-record", "tidegate-store"]),
     (
         "tidegate-peers",

@@ -96,21 +96,7 @@ impl Desk {
             bundle: Arc::new(Bundle::compile(policy).unwrap()),
             sources: Vec::new(),
         };
-        let loaded = Loaded {
-            end_revision: 0,
-            end: Default::default(),
-            term: 0,
-            committed: None,
-            fleet_then: None,
-            decision_sequence: 0,
-            decision: None,
-            intents: None,
-            rollout: None,
-            trial: None,
-            documents: None,
-            candidate: candidate.clone(),
-            version: String::new(),
-        };
+        let loaded = Loaded::empty(candidate.clone(), "");
         let mut desk = Self {
             fleet,
             controller: Controller::new(),
