@@ -1,6 +1,7 @@
 //! The controller in whole cases: its bill, and what must not change it.
 
 use crate::{TICK, allowing, cases, edited, shipped, study, traces};
+use proptest::prelude::*;
 use tidegate_backtest::case::Case;
 use tidegate_backtest::replay::replay;
 use tidegate_backtest::study::PRODUCT;
@@ -119,10 +120,22 @@ fn no_price_and_no_carbon_buys_a_forbidden_region() {
     }
 }
 
+proptest! {
+    // Few: each is two whole replays.
+    #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #[test]
+    fn e4_compliance_never_pays_and_the_product_keeps_the_rules(seed: u64) {
+        costs_are_ordered_and_rules_kept(seed);
+    }
+}
+
 #[test]
-fn e4_compliance_never_pays_and_the_product_keeps_the_rules() {
-    let mut price = 0.0;
-    for case in (10..14).flat_map(cases) {
+fn compliance_has_a_price() {
+    assert!(study(&cases(10)[1], &shipped(), &[]).price_of_compliance > 0.0);
+}
+
+fn costs_are_ordered_and_rules_kept(seed: u64) {
+    for case in cases(seed) {
         let study = study(&case, &shipped(), &Against::baselines());
         for cell in &study.cells {
             let [lawless, free, best, ruled, own] =
@@ -140,9 +153,7 @@ fn e4_compliance_never_pays_and_the_product_keeps_the_rules() {
                 row.player
             );
         }
-        price += study.price_of_compliance;
     }
-    assert!(price > 0.0);
 }
 
 #[test]
