@@ -18,7 +18,7 @@ pub struct TestOutcome {
 /// Runs every `test_*` rule of `tests`, given as (path, text), against `bundle`; sorted by name.
 ///
 /// # Errors
-/// When the texts of the tests are refused, as a bundle's are. Nothing was run.
+/// When the texts of the tests are refused, as a bundle's are, or two tests have one name. Nothing was run.
 pub fn run_tests(bundle: &Bundle, tests: &[(String, String)]) -> Result<Vec<TestOutcome>, PolicyError> {
     let mut files = bundle.files().to_vec();
     // A file that is both policy and test stands in the bundle already.
@@ -28,6 +28,13 @@ pub fn run_tests(bundle: &Bundle, tests: &[(String, String)]) -> Result<Vec<Test
     let compiled = engine.compile_with_entrypoint(&RULE.into()).map_err(|e| refused(&e.to_string()))?;
     let is_test = |path: &&String| path.rsplit('.').next().is_some_and(|last| last.starts_with("test_"));
     let names: BTreeSet<String> = compiled.get_rules().keys().filter(is_test).cloned().collect();
+    // Rego joins rules of one name by "or": the one that passes would hide the one that fails.
+    if let Some((name, again)) =
+        names.iter().find_map(|name| Some((name, compiled.get_rules().get(name)?.get(1)?.span())))
+    {
+        let message = format!("`{name}` is defined twice; give each test a name of its own");
+        return Err(PolicyError::Compile { file: again.source.file().clone(), line: again.line as usize, message });
+    }
     Ok(names
         .into_iter()
         .map(|name| {

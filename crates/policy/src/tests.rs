@@ -147,6 +147,13 @@ fn the_shipped_rego_tests_pass_and_a_changed_policy_fails_them() {
 }
 
 #[test]
+fn two_tests_of_one_name_are_refused() {
+    let tests = [("t.rego".to_owned(), "package t\ntest_a if true\ntest_a if false\n".to_owned())];
+    let said = run_tests(&bundle(SHIPPED), &tests).expect_err("refused").to_string();
+    assert!(said.starts_with("t.rego:3: `data.t.test_a` is defined twice"), "{said}");
+}
+
+#[test]
 fn a_bundle_that_cannot_be_asked_is_refused_at_load() {
     let refused = |text: &str| Bundle::compile(files(text)).map(|_| ()).expect_err("refused").to_string();
     assert!(Bundle::compile(Vec::new()).is_err());
