@@ -11,7 +11,7 @@ use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use tidegate_domain::{Fleet, Jurisdiction, Region};
+use tidegate_domain::{Fleet, Jurisdiction, Permitted, Region};
 use tidegate_kernel::why::{sentence, shares_sentence};
 
 /// So many decisions the text shows; JSON has all.
@@ -22,7 +22,7 @@ const SHOWN: usize = 20;
 pub struct Permission {
     /// `service/class`.
     pub class: String,
-    /// The receiver's.
+    /// The receiver's, or `any other country`.
     pub country: String,
     /// Of moves.
     pub kinds: Vec<&'static str>,
@@ -107,9 +107,7 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
         ..*options
     };
     let (before, after) = (with(old, new), with(new, old));
-    let quoted = old.texts.iter().chain(&new.texts).flat_map(|(_, text)| text.split('"'));
-    let mut countries: BTreeSet<Jurisdiction> = quoted.filter_map(|word| Jurisdiction::new(word).ok()).collect();
-    countries.extend(before.fleet.iter().chain(&after.fleet).flat_map(|f| &f.regions).map(|r| r.jurisdiction));
+    let (countries, other) = countries([old, new], before.fleet.iter().chain(&after.fleet));
     let mut diff = Diff { api_version: FORMAT, ..Diff::default() };
     let mut changed: BTreeMap<(bool, bool, String, Jurisdiction), BTreeSet<&str>> = BTreeMap::new();
     for ((title, olds), (_, news)) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
@@ -134,12 +132,33 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
         let list = if wider { &mut diff.widened } else { &mut diff.narrowed };
         list.push(Permission {
             class,
-            country: country.to_string(),
+            country: if Some(country) == other { "any other country".to_owned() } else { country.to_string() },
             kinds: kinds.into_iter().collect(),
             effective: !overruled,
         });
     }
     Ok(diff)
+}
+
+/// Whom to ask about, and the one among them that nobody names: only it tells a list of countries from no list.
+fn countries<'a>(
+    policies: [&Policy; 2],
+    fleets: impl Iterator<Item = &'a Fleet>,
+) -> (BTreeSet<Jurisdiction>, Option<Jurisdiction>) {
+    let quoted = policies.iter().flat_map(|p| &p.texts).flat_map(|(_, text)| text.split(['"', '`']));
+    let mut all: BTreeSet<Jurisdiction> = quoted.filter_map(|word| Jurisdiction::new(word).ok()).collect();
+    for fleet in fleets {
+        all.extend(fleet.regions.iter().map(|r| r.jurisdiction));
+        for class in &fleet.classes {
+            if let Permitted::Only(listed) = &class.permitted {
+                all.extend(listed.iter().copied());
+            }
+        }
+    }
+    // ISO 3166 gives no country a code that begins with X.
+    let other = ('A'..='Z').filter_map(|c| Jurisdiction::new(&format!("X{c}")).ok()).find(|code| !all.contains(code));
+    all.extend(other);
+    (all, other)
 }
 
 fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Side, Error> {

@@ -263,3 +263,10 @@ fn a_diff_names_what_widens_and_what_comes_of_it() {
     assert!(wider.differences.iter().any(|d| d.new == "gcp/be" && d.why.contains("new: ")), "{wider}");
     assert!(wider.differences.iter().all(|d| d.old != "gcp/be" && d.class.contains("/any")), "{wider}");
 }
+
+#[test]
+fn a_list_of_countries_that_is_dropped_widens() {
+    let old = allowing("old", r#"count({input.place.jurisdiction} & {"US", "DE", "NL", "BE", "XA"}) == 1"#);
+    let found = diff(&traces(6, 1), &Options::default(), &old, &allowing("new", "true")).unwrap();
+    assert!(!found.widened.is_empty() && found.widened.iter().all(|p| p.country == "any other country"), "{found}");
+}
