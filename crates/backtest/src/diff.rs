@@ -55,6 +55,10 @@ pub struct Diff {
     pub api_version: &'static str,
     /// What was replayed.
     pub replayed: BTreeSet<String>,
+    /// There was no fleet: a rule that names a real service or class was not met.
+    pub classes_made_up: bool,
+    /// The texts differ and made-up classes show nothing of it, which says nothing of real ones.
+    pub inconclusive: bool,
     /// Allowed now, and not before.
     pub widened: Vec<Permission>,
     /// The other way round.
@@ -72,10 +76,10 @@ pub struct Diff {
 }
 
 impl Diff {
-    /// Whether nothing changes.
+    /// Whether nothing changes, and that can be relied on.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.widened.is_empty() && self.narrowed.is_empty() && self.differences.is_empty()
+        !self.inconclusive && self.widened.is_empty() && self.narrowed.is_empty() && self.differences.is_empty()
     }
 }
 
@@ -108,7 +112,7 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
     };
     let (before, after) = (with(old, new), with(new, old));
     let (countries, other) = countries([old, new], before.fleet.iter().chain(&after.fleet));
-    let mut diff = Diff { api_version: FORMAT, ..Diff::default() };
+    let mut diff = Diff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..Diff::default() };
     let mut changed: BTreeMap<(bool, bool, String, Jurisdiction), BTreeSet<&str>> = BTreeMap::new();
     for ((title, olds), (_, news)) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
         let pairs =
@@ -137,6 +141,8 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
             effective: !overruled,
         });
     }
+    let [was, is] = [old, new].map(|policy| policy.texts.iter().map(|(_, text)| text).collect::<BTreeSet<_>>());
+    diff.inconclusive = diff.classes_made_up && was != is && diff.is_empty();
     Ok(diff)
 }
 
@@ -235,6 +241,12 @@ fn compare(sides: &[Side; 2], diff: &mut Diff) {
 impl fmt::Display for Diff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.replayed.iter().try_for_each(|what| writeln!(f, "{what}"))?;
+        if self.classes_made_up {
+            writeln!(f, "The classes are made up: a rule that names a service or class of yours is not met.")?;
+        }
+        if self.inconclusive {
+            writeln!(f, "INCONCLUSIVE: the texts differ, and these classes do not show how. Name yours with --fleet.")?;
+        }
         for (verb, list) in [("widen", &self.widened), ("narrow", &self.narrowed)] {
             let row = |p: &Permission| {
                 let effect = if p.effective { "yes" } else { "no: the configuration forbids it" };

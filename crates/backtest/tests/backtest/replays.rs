@@ -270,3 +270,13 @@ fn a_list_of_countries_that_is_dropped_widens() {
     let found = diff(&traces(6, 1), &Options::default(), &old, &allowing("new", "true")).unwrap();
     assert!(!found.widened.is_empty() && found.widened.iter().all(|p| p.country == "any other country"), "{found}");
 }
+
+#[test]
+fn made_up_classes_give_no_all_clear() {
+    let [old, new, alike] = ["input.service != \"payroll\"", "true", "1 == 1"].map(|when| allowing("p", when));
+    let found = diff(&traces(6, 1), &Options::default(), &old, &new).unwrap();
+    assert!(!found.is_empty() && found.to_string().contains("INCONCLUSIVE"), "{found}");
+    assert_eq!(serde_json::to_value(&found).unwrap()["classes_made_up"], true);
+    let own = Options { fleet: Some((*two_sites(&[]).fleet).clone()), ..Options::default() };
+    assert!(diff(&traces(6, 1), &own, &alike, &new).unwrap().is_empty());
+}
