@@ -1,6 +1,7 @@
 //! A policy as the command line names it: a Rego file, a folder of them, or a configuration.
 
 use crate::{Error, wrong};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidegate_domain::Fleet;
@@ -39,7 +40,7 @@ impl Policy {
         Self::of("the shipped policy", vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())])
     }
 
-    /// `X.rego`, with `X_test.rego` where that stands beside it; a folder of such files; or a configuration directory.
+    /// `X.rego` and `X_test.rego`, by the name of either; all such files in and below a folder; or a configuration directory.
     ///
     /// # Errors
     /// It cannot be read, is a faulty configuration, or does not compile.
@@ -50,8 +51,11 @@ impl Policy {
         let ends = |file: &PathBuf, end: &str| file.to_string_lossy().ends_with(end);
         let mut files = vec![path.to_owned()];
         if path.is_dir() {
-            files = path.read_dir().map_err(|e| unread(path, e))?.flatten().map(|entry| entry.path()).collect();
-            if files.iter().any(|f| ends(f, ".yaml") || ends(f, ".yml")) || !files.iter().any(|f| ends(f, ".rego")) {
+            files = below(path, &mut BTreeSet::new())?;
+            let (yaml, rego) = (|f: &PathBuf| ends(f, ".yaml") || ends(f, ".yml"), |f: &PathBuf| ends(f, ".rego"));
+            // What stands highest tells which it is: a configuration keeps its Rego beside or below its documents.
+            let highest = files.iter().filter(|f| yaml(f) || rego(f)).min_by_key(|f| (f.components().count(), rego(f)));
+            if highest.is_none_or(yaml) {
                 let loaded =
                     tidegate_config::load_dir(path).map_err(|faults| wrong(&name, faults, "mend the configuration"))?;
                 return Ok(Self {
@@ -60,19 +64,18 @@ impl Policy {
                     ..Self::of(&name, loaded.policy)?
                 });
             }
-            files.retain(|f| ends(f, ".rego"));
+            files.retain(rego);
         } else {
-            files.extend(
-                name.strip_suffix(".rego")
-                    .map(|stem| PathBuf::from(format!("{stem}_test.rego")))
-                    .filter(|f| f.exists()),
-            );
+            let policy = name.strip_suffix("_test.rego").map(|stem| format!("{stem}.rego"));
+            let sibling = policy.or_else(|| name.strip_suffix(".rego").map(|stem| format!("{stem}_test.rego")));
+            files.extend(sibling.map(PathBuf::from).filter(|f| f.exists()));
         }
         let (mut texts, mut tests) = (Vec::new(), Vec::new());
+        let root = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
         for file in files {
             let text = std::fs::read_to_string(&file).map_err(|e| unread(&file, e))?;
             let kind = if ends(&file, "_test.rego") { &mut tests } else { &mut texts };
-            kind.push((file.file_name().unwrap_or_default().to_string_lossy().into_owned(), text));
+            kind.push((file.strip_prefix(root).unwrap_or(&file).to_string_lossy().into_owned(), text));
         }
         Ok(Self { tests, ..Self::of(&name, texts)? })
     }
@@ -98,4 +101,18 @@ impl Policy {
             None => Ok(outcome),
         }
     }
+}
+
+/// Files in and below a folder, but for hidden ones. `seen` keeps links from leading in a circle.
+fn below(folder: &Path, seen: &mut BTreeSet<PathBuf>) -> Result<Vec<PathBuf>, Error> {
+    let unread = |e| wrong(folder.display(), e, "make it readable");
+    let mut files = Vec::new();
+    if seen.insert(folder.canonicalize().map_err(unread)?) {
+        let shown =
+            folder.read_dir().map_err(unread)?.flatten().filter(|e| !e.file_name().to_string_lossy().starts_with('.'));
+        for path in shown.map(|entry| entry.path()).collect::<BTreeSet<_>>() {
+            files.extend(if path.is_dir() { below(&path, seen)? } else { vec![path] });
+        }
+    }
+    Ok(files)
 }

@@ -1,17 +1,21 @@
 //! Traces as they come, and their faults.
 
 use crate::shipped;
-use tidegate_backtest::{Against, Error, Options, Traces, backtest, money};
+use tidegate_backtest::{Against, Error, Options, Policy, Traces, backtest, money};
 use tidegate_domain::Millis;
 
 const READINGS: &str = "at_ms,available_at_ms,fresh_until_ms,subject,signal,value\n";
 const CARBON: &str = "datetime_utc,direct_g_per_kwh,lifecycle_g_per_kwh\n";
 
 fn read(files: &[(&str, &str)]) -> Result<Traces, Error> {
+    Traces::read(folder(files).path())
+}
+
+fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("below")).unwrap();
     files.iter().for_each(|(name, text)| std::fs::write(dir.path().join(name), text).unwrap());
-    Traces::read(dir.path())
+    dir
 }
 
 #[test]
@@ -83,4 +87,17 @@ fn what_a_server_exports_is_read() {
     let readings = include_str!("../../../signals/golden/readings.csv");
     let traces = read(&[("readings.csv", readings), ("focus.csv", include_str!("../../../signals/golden/focus.csv"))]);
     assert_eq!(traces.unwrap().readings.len(), readings.lines().count() - 1);
+}
+
+#[test]
+fn tests_are_found_below_a_folder_and_find_their_policy() {
+    let dir = folder(&[
+        ("p.rego", tidegate_config::DEFAULT_POLICY),
+        ("p_test.rego", "package t\ntest_a if true\n"),
+        ("below/p_test.rego", "package t\ntest_b if 1 == 2\n"),
+    ]);
+    for (name, passed) in [("", vec![true, false]), ("p_test.rego", vec![true]), ("p.rego", vec![true])] {
+        let tests = Policy::read(&dir.path().join(name)).unwrap().test().unwrap();
+        assert_eq!(tests.iter().map(|test| test.passed).collect::<Vec<_>>(), passed, "{name}");
+    }
 }
