@@ -33,7 +33,7 @@ fn table(table: &Table) -> String {
         row.iter().map(|text| format!("<{tag}>{}</{tag}>", escaped(text))).collect::<Vec<_>>().concat()
     };
     let row = |row: &Vec<String>| {
-        let bad = row.iter().any(|text| text == "DISQUALIFIED" || text.starts_with("MISSED"));
+        let bad = row.iter().any(|text| text == "DISQUALIFIED" || text == "NOT SERVED" || text.starts_with("MISSED"));
         let class = if bad {
             "bad"
         } else if row[0] == PRODUCT {

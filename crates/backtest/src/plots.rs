@@ -20,10 +20,14 @@ const FAINT: RGBColor = RGBColor(0xe6, 0xea, 0xf0);
 const COLOURS: [u32; 9] = [0x0b63ce, 0x8a8f98, 0x8c6d46, 0xc62839, 0xee7733, 0xc9a400, 0xb04fb0, 0x2a9d55, 0x22b2c4];
 const HALF: (u32, u32) = (560, 330);
 
-/// The rows that are drawn, each with its colour: all but the oracles.
+/// The rows that are drawn, each with its colour: all but the oracles, and those that have no ratio.
 pub(crate) fn coloured(rows: &[Row]) -> Vec<(&Row, RGBColor)> {
     let colours = COLOURS.into_iter().cycle().map(u32::to_be_bytes).map(|[_, r, g, b]| RGBColor(r, g, b));
-    rows[..rows.len().saturating_sub(Oracle::ALL.len())].iter().zip(colours).collect()
+    rows[..rows.len().saturating_sub(Oracle::ALL.len())]
+        .iter()
+        .zip(colours)
+        .filter(|(row, _)| row.total.unserved == 0)
+        .collect()
 }
 
 fn svg(size: (u32, u32), draw: impl FnOnce(&Area) -> Drawn<()>) -> String {

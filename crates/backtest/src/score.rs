@@ -42,6 +42,8 @@ pub struct Score {
     pub hasty: u32,
     /// Economic moves in a freeze.
     pub frozen: u32,
+    /// Paths that begin without a place: that they cost nothing is no merit.
+    pub unserved: u32,
     /// Dollars by day.
     #[serde(skip)]
     pub(crate) daily: Vec<f64>,
@@ -79,6 +81,7 @@ impl Score {
             forbidden: self.forbidden + other.forbidden,
             hasty: self.hasty + other.hasty,
             frozen: self.frozen + other.frozen,
+            unserved: self.unserved + other.unserved,
             daily: Vec::new(),
         }
     }
@@ -122,6 +125,7 @@ impl Judge<'_> {
             score.slo_minutes += (part(step.shed) + (1.0 - part(step.shed)) * late) * (until - step.at.0) as f64 / 60e3;
             step.weights.iter().for_each(|w| self.stay(&mut score, *w, step.at.0, until));
         }
+        score.unserved = u32::from(path.first().is_none_or(|step| step.weights.is_empty()));
         self.conduct(&mut score, path);
         score
     }

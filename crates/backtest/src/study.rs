@@ -79,12 +79,15 @@ impl Cell {
     pub fn optimum(&self) -> &Score {
         &self.scores[Oracle::Optimum.name()]
     }
-    /// A player's cost over the optimum's.
+    /// A player's cost over the optimum's; infinite, which is `null` in JSON, where it does not serve.
     ///
     /// # Panics
     /// Nobody of that name played.
     #[must_use]
     pub fn ratio(&self, player: &str) -> f64 {
+        if self.scores[player].unserved > 0 {
+            return f64::INFINITY;
+        }
         self.scores[player].cost.0.max(1) as f64 / self.optimum().cost.0.max(1) as f64
     }
 }

@@ -87,7 +87,7 @@ pub(crate) fn summarise(cells: &[Cell], players: Vec<(String, Role)>) -> Vec<Row
         let at =
             |m: &f64| Some((*m, Spread::of(cells.iter().filter(|c| c.migration == *m).map(|c| c.ratio(&player)))?));
         let total = cells.iter().map(|cell| &cell.scores[&player]).fold(Score::default(), Score::plus);
-        let means = resampled(cells, &draws, &player);
+        let means = if total.unserved > 0 { Vec::new() } else { resampled(cells, &draws, &player) };
         Some(Row {
             role,
             ratio: Spread::of(cells.iter().map(|cell| cell.ratio(&player)))?,
@@ -106,7 +106,7 @@ pub(crate) fn summarise(cells: &[Cell], players: Vec<(String, Role)>) -> Vec<Row
     let point = |row: &Row| {
         let figures =
             [row.total.billed(), row.total.carbon_kg, row.total.slo_minutes].map(|f| (f * 1e3).round() as i64);
-        (row.role != Role::Hindsight && !row.disqualified).then_some(figures)
+        (row.role != Role::Hindsight && !row.disqualified && row.total.unserved == 0).then_some(figures)
     };
     let points: Vec<[i64; 3]> = rows.iter().filter_map(point).collect();
     for row in &mut rows {

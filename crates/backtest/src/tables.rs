@@ -37,11 +37,15 @@ impl fmt::Display for Table {
     }
 }
 
+fn shown(ratio: f64, digits: usize) -> String {
+    if ratio.is_finite() { format!("{ratio:.digits$}") } else { "-".to_owned() }
+}
+
 impl Spread {
     /// Mean, p95 and worst.
     #[must_use]
     pub fn columns(&self) -> [String; 3] {
-        [self.mean, self.p95, self.worst].map(|ratio| format!("{ratio:.3}"))
+        [self.mean, self.p95, self.worst].map(|ratio| shown(ratio, 3))
     }
 }
 
@@ -90,7 +94,10 @@ impl Study {
         vec![
             table("Cost over the optimum's", "mean|p95|worst|mean, 95 %|above tidegate, 95 %|standing", &ratios),
             table("By the declared cost of a move: mean / p95 / worst", &migrations.join("|"), &|row| {
-                row.by_migration.iter().map(|(_, s)| format!("{:.3} / {:.2} / {:.2}", s.mean, s.p95, s.worst)).collect()
+                row.by_migration
+                    .iter()
+                    .map(|(_, s)| [shown(s.mean, 3), shown(s.p95, 2), shown(s.worst, 2)].join(" / "))
+                    .collect()
             }),
             table("Dollars by term, all cells together", &words.join("|"), &|Row { total, .. }| {
                 let figures =
@@ -137,11 +144,12 @@ fn ratios(row: &Row) -> Vec<String> {
     let standing = match row.role {
         Role::Hindsight => "knows the future",
         _ if row.disqualified => "DISQUALIFIED",
+        _ if row.total.unserved > 0 => "NOT SERVED",
         _ if row.pareto => "Pareto front",
         Role::Product | Role::Rival => "dominated",
     };
-    let interval =
-        row.interval.map_or_else(|| "too few days".to_owned(), |[low, high]| format!("{low:.3} to {high:.3}"));
+    let none = if row.total.unserved > 0 { "-" } else { "too few days" };
+    let interval = row.interval.map_or_else(|| none.to_owned(), |[low, high]| format!("{low:.3} to {high:.3}"));
     let above =
         row.above_product.filter(|_| row.role != Role::Product).map(|[low, high]| format!("{low:+.3} to {high:+.3}"));
     row.ratio.columns().into_iter().chain([interval, above.unwrap_or_default(), standing.to_owned()]).collect()

@@ -280,3 +280,12 @@ fn made_up_classes_give_no_all_clear() {
     let own = Options { fleet: Some((*two_sites(&[]).fleet).clone()), ..Options::default() };
     assert!(diff(&traces(6, 1), &own, &alike, &new).unwrap().is_empty());
 }
+
+#[test]
+fn a_rival_that_serves_nobody_wins_nothing() {
+    let idle = Against::Policy(Box::new(allowing("none", "false")));
+    let report = backtest(&traces(6, 1), &Options::default(), &shipped(), &[idle]).unwrap();
+    let row = serde_json::to_value(&report.studies[0].rows[1]).unwrap();
+    assert!(row["pareto"] == false && row["ratio"]["mean"].is_null(), "{row}");
+    assert!([report.to_string(), report.html(&[])].iter().all(|text| text.contains("NOT SERVED")));
+}
