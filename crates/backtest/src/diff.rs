@@ -55,6 +55,8 @@ pub struct Diff {
     pub api_version: &'static str,
     /// What was replayed.
     pub replayed: BTreeSet<String>,
+    /// What was skipped, filled in, chosen or not known in the traces.
+    pub notes: BTreeSet<String>,
     /// There was no fleet: a rule that names a real service or class was not met.
     pub classes_made_up: bool,
     /// The texts differ and made-up classes show nothing of it, which says nothing of real ones.
@@ -113,6 +115,7 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
     let (before, after) = (with(old, new), with(new, old));
     let (countries, other) = countries([old, new], before.fleet.iter().chain(&after.fleet));
     let mut diff = Diff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..Diff::default() };
+    diff.notes.extend(traces.notes.iter().cloned());
     let mut changed: BTreeMap<(bool, bool, String, Jurisdiction), BTreeSet<&str>> = BTreeMap::new();
     for ((title, olds), (_, news)) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
         let pairs =
@@ -240,7 +243,7 @@ fn compare(sides: &[Side; 2], diff: &mut Diff) {
 
 impl fmt::Display for Diff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.replayed.iter().try_for_each(|what| writeln!(f, "{what}"))?;
+        self.replayed.iter().chain(&self.notes).try_for_each(|what| writeln!(f, "{what}"))?;
         if self.classes_made_up {
             writeln!(f, "The classes are made up: a rule that names a service or class of yours is not met.")?;
         }

@@ -11,7 +11,8 @@ impl Report {
     /// The page, with the tables `first` above the studies.
     #[must_use]
     pub fn html(&self, first: &[Table]) -> String {
-        let body: String = first.iter().map(table).chain(self.studies.iter().map(study)).collect();
+        let notes = self.notes.iter().map(|note| format!("<p>{}</p>\n", escaped(note)));
+        let body: String = notes.chain(first.iter().map(table)).chain(self.studies.iter().map(study)).collect();
         format!(
             "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
              <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"><title>Tidegate backtest</title>\

@@ -57,6 +57,13 @@ fn wrong(place: impl std::fmt::Display, what: impl std::fmt::Display, mend: &str
     Error::Input { place: place.to_string(), what: what.to_string(), mend: mend.to_owned() }
 }
 
+/// Of two in the middle, the lower.
+fn median<T: Ord + Copy>(values: impl IntoIterator<Item = T>) -> Option<T> {
+    let mut all: Vec<T> = values.into_iter().collect();
+    all.sort_unstable();
+    all.get(all.len().checked_sub(1)? / 2).copied()
+}
+
 /// So many dollars, to a billionth of one.
 #[must_use]
 pub fn money(dollars: f64) -> PicoDollars {

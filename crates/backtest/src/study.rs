@@ -135,15 +135,17 @@ pub struct Report {
     pub api_version: &'static str,
     /// Its name.
     pub policy: String,
+    /// What was skipped, filled in or chosen in the traces.
+    pub notes: Vec<String>,
     /// The results.
     pub studies: Vec<Study>,
 }
 
 impl Report {
-    /// Of studies under this policy.
+    /// Of studies on these traces under this policy.
     #[must_use]
-    pub fn of(policy: &Policy, studies: Vec<Study>) -> Self {
-        Self { api_version: FORMAT, policy: policy.name.clone(), studies }
+    pub fn of(traces: &Traces, policy: &Policy, studies: Vec<Study>) -> Self {
+        Self { api_version: FORMAT, policy: policy.name.clone(), notes: traces.notes.clone(), studies }
     }
     /// Whether the product broke a rule anywhere.
     #[must_use]
@@ -163,7 +165,7 @@ pub fn backtest(traces: &Traces, options: &Options, policy: &Policy, against: &[
     if studies.iter().all(|study| study.cells.is_empty() && study.unserved.is_empty()) {
         return Err(wrong("--fleet", "no class has both a workload and demand", "declare them (docs/economics.md)"));
     }
-    Ok(Report::of(policy, studies))
+    Ok(Report::of(traces, policy, studies))
 }
 
 impl Study {

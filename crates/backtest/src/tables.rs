@@ -157,6 +157,7 @@ fn ratios(row: &Row) -> Vec<String> {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))?;
         for study in &self.studies {
             writeln!(f, "== {}, under {} ==\n{}\n", study.title, self.policy, study.notes().join("\n"))?;
             study.tables().iter().try_for_each(|table| writeln!(f, "{table}"))?;

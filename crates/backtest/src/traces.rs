@@ -1,6 +1,6 @@
 //! Files of traces, read as they are. What a file holds is told by its first column (`docs/backtest.md`).
 
-use crate::{DAY, Error, money, wrong};
+use crate::{DAY, Error, median, money, wrong};
 use csv::StringRecord;
 use std::ops::Range;
 use std::path::Path;
@@ -65,6 +65,8 @@ pub struct Traces {
     pub rtts: Vec<(String, String, Millis)>,
     /// A server's history, by `available_at`.
     pub readings: Vec<Reading>,
+    /// What was skipped, filled in or chosen.
+    pub notes: Vec<String>,
 }
 
 impl Traces {
@@ -78,7 +80,8 @@ impl Traces {
         traces.readings.sort_by_key(|r| r.available_at);
         if traces.availability.is_empty() && traces.readings.is_empty() {
             let mend = "add a .csv that begins with `elapsed_s` or `at_ms` (docs/backtest.md), or leave --traces out";
-            return Err(wrong(path.display(), "no trace of availability and no readings", mend));
+            traces.notes.insert(0, "no trace of availability and no readings".to_owned());
+            return Err(wrong(path.display(), traces.notes.join("; "), mend));
         }
         Ok(traces)
     }
@@ -110,8 +113,11 @@ impl Traces {
             return Err(wrong(path.display(), "it has no rows", "fill it, or take it away"));
         }
         match &file.header[0] {
-            "elapsed_s" => self.availability.push(file.availability()?),
-            "datetime_utc" => self.grids.push(file.grid()?),
+            "elapsed_s" if file.header.len() == 2 => {
+                self.notes.push(file.note("skipped, for a choice needs two sites"))
+            }
+            "elapsed_s" => self.availability.push(file.availability(&mut self.notes)?),
+            "datetime_utc" => self.grids.push(file.grid(&mut self.notes)?),
             "origin" => {
                 for (row, to) in file.rows.iter().flat_map(|row| (1..row.len()).map(move |to| (row, to))) {
                     if !row[to].is_empty() {
@@ -162,6 +168,14 @@ impl<'a> File<'a> {
         self.path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
     }
 
+    fn note(&self, what: &str) -> String {
+        format!("{}: {what}.", self.stem())
+    }
+
+    fn counted(&self, what: &str, count: usize) -> Option<String> {
+        (count > 0).then(|| self.note(&format!("{what}: {count}")))
+    }
+
     fn fault(&self, row: &StringRecord, column: usize, wanted: &str) -> Error {
         let line = row.position().map_or(0, csv::Position::line);
         let place = format!("{}:{line}, column `{}`", self.path.display(), &self.header[column]);
@@ -177,7 +191,25 @@ impl<'a> File<'a> {
         Ok((self.number(row, column)? * 1_000.0).round() as u64)
     }
 
-    fn availability(&self) -> Result<Availability, Error> {
+    /// The usual time between rows. A sampler may be a little early or late; a row that is missing would shift all after it.
+    fn tick(&self, notes: &mut Vec<String>) -> Result<Millis, Error> {
+        let times: Vec<u64> = self.rows.iter().map(|row| self.thousandths(row, 0)).collect::<Result<_, _>>()?;
+        let gaps = || times.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
+        let tick = median(gaps()).filter(|tick| (1_000..=DAY.0).contains(tick));
+        let tick = tick.ok_or_else(|| self.fault(&self.rows[1], 0, "times between a second and a day apart"))?;
+        if let Some(at) = gaps().position(|gap| gap.abs_diff(tick) > tick / 10) {
+            let due = (times[at] + tick) as f64 / 1e3;
+            return Err(self.fault(
+                &self.rows[at + 1],
+                0,
+                &format!("{due}: rows are evenly spaced, and none is missing"),
+            ));
+        }
+        notes.extend(self.counted("uneven steps that were taken as even", gaps().filter(|gap| *gap != tick).count()));
+        Ok(Millis(tick))
+    }
+
+    fn availability(&self, notes: &mut Vec<String>) -> Result<Availability, Error> {
         if !(3..=65).contains(&self.header.len()) || self.rows.len() < 2 {
             return Err(wrong(
                 self.path.display(),
@@ -185,34 +217,39 @@ impl<'a> File<'a> {
                 "give 2 to 64 sites, and two rows at least",
             ));
         }
-        let first = self.thousandths(&self.rows[0], 0)?;
-        let tick = self.thousandths(&self.rows[1], 0)?.saturating_sub(first);
-        if !(1_000..=DAY.0).contains(&tick) {
-            return Err(self.fault(&self.rows[1], 0, "a time between a second and a day after the first row's"));
-        }
-        let mut sites: Vec<_> = self.header.iter().skip(1).map(|name| (name.to_owned(), Vec::new())).collect();
-        for (row, due) in self.rows.iter().zip((0..).map(|n| first + n * tick)) {
-            if self.thousandths(row, 0)? != due {
-                return Err(self.fault(
-                    row,
-                    0,
-                    &format!("{}: rows are evenly spaced, and none is missing", due as f64 / 1e3),
-                ));
-            }
+        let (tick, mut blank) = (self.tick(notes)?, 0);
+        let mut sites: Vec<_> = self.header.iter().skip(1).map(|name| (name.to_owned(), Vec::<u32>::new())).collect();
+        for row in &self.rows {
             for (column, (_, counts)) in sites.iter_mut().enumerate() {
-                counts.push(self.number(row, column + 1)? as u32);
+                if row[column + 1].is_empty() {
+                    blank += 1;
+                    counts.push(counts.last().copied().unwrap_or(0));
+                } else {
+                    counts.push(self.number(row, column + 1)? as u32);
+                }
             }
         }
-        Ok(Availability { name: self.stem(), generated: false, tick: Millis(tick), sites })
+        notes.extend(self.counted("blank cells that have the count before", blank));
+        Ok(Availability { name: self.stem(), generated: false, tick, sites })
     }
 
     /// An hour without a figure has the one before.
-    fn grid(&self) -> Result<Grid, Error> {
+    fn grid(&self, notes: &mut Vec<String>) -> Result<Grid, Error> {
         let column = |name: &str| {
-            let found = self.header.iter().position(|h| h == name);
-            found.ok_or_else(|| wrong(format!("{}:1", self.path.display()), format!("no column `{name}`"), "add it"))
+            self.header.iter().position(|h| h == name).filter(|at| self.rows.iter().any(|row| !row[*at].is_empty()))
         };
-        let (direct, lifecycle) = (column("direct_g_per_kwh")?, column("lifecycle_g_per_kwh")?);
+        let (direct, lifecycle) = match (column("direct_g_per_kwh"), column("lifecycle_g_per_kwh")) {
+            (Some(direct), Some(lifecycle)) => (direct, lifecycle),
+            (Some(only), None) | (None, Some(only)) => {
+                notes.push(self.note(&format!("`{}` stands for both direct and life cycle", &self.header[only])));
+                (only, only)
+            }
+            (None, None) => {
+                let mend = "fill a column `direct_g_per_kwh` or `lifecycle_g_per_kwh`";
+                return Err(wrong(format!("{}:1", self.path.display()), "no figure of carbon", mend));
+            }
+        };
+        let mut missing = 0;
         let (mut hours, mut first, mut last) = (Vec::new(), None, i64::MIN);
         for row in self.rows.iter().filter(|row| !row[direct].is_empty() && !row[lifecycle].is_empty()) {
             let text = row[0].replacen(' ', "T", 1);
@@ -222,6 +259,7 @@ impl<'a> File<'a> {
                 at.ok_or_else(|| self.fault(row, 0, "a time like `2021-01-01 00:00:00`, later than the row before"))?;
             let hour = ((last - *first.get_or_insert(last)) / 3_600) as usize;
             if hour >= hours.len() {
+                missing += hour - hours.len();
                 hours.resize(hour, hours.last().copied().unwrap_or_default());
                 hours.push((self.thousandths(row, direct)?, self.thousandths(row, lifecycle)?));
             }
@@ -229,6 +267,7 @@ impl<'a> File<'a> {
         if hours.is_empty() {
             return Err(self.fault(&self.rows[0], lifecycle, "both figures in one row at least"));
         }
+        notes.extend(self.counted("missing hours that have the figure before", missing));
         let stem = self.stem();
         let zone: Vec<&str> =
             stem.split('-').take_while(|part| !part.starts_with(|c: char| c.is_ascii_digit())).collect();

@@ -103,9 +103,10 @@ fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
             Part::Speed => speed::all(&mut gates)?,
         }
     }
+    traces.notes.iter().for_each(|note| println!("{note}"));
     tables.insert(0, gates.table());
     tables.iter().for_each(|table| println!("{table}"));
-    let report = Report::of(&policy, studies);
+    let report = Report::of(&traces, &policy, studies);
     let write =
         |file: &PathBuf, text: String| std::fs::write(file, text).map_err(|e| format!("{}: {e}", file.display()));
     cli.json

@@ -7,6 +7,12 @@ use tidegate_domain::Millis;
 const READINGS: &str = "at_ms,available_at_ms,fresh_until_ms,subject,signal,value\n";
 const CARBON: &str = "datetime_utc,direct_g_per_kwh,lifecycle_g_per_kwh\n";
 
+const SPOT: (&str, &str) = ("spot.csv", "elapsed_s,eu-west-3a,moon-1a\n0,0,1\n600,0,1\n");
+
+fn told(traces: &Traces) -> String {
+    backtest(traces, &Options::default(), &shipped(), &[]).unwrap().to_string()
+}
+
 fn read(files: &[(&str, &str)]) -> Result<Traces, Error> {
     Traces::read(folder(files).path())
 }
@@ -99,5 +105,23 @@ fn tests_are_found_below_a_folder_and_find_their_policy() {
     for (name, passed) in [("", vec![true, false]), ("p_test.rego", vec![true]), ("p.rego", vec![true])] {
         let tests = Policy::read(&dir.path().join(name)).unwrap().test().unwrap();
         assert_eq!(tests.iter().map(|test| test.passed).collect::<Vec<_>>(), passed, "{name}");
+    }
+}
+
+#[test]
+fn small_flaws_are_mended_and_noted() {
+    let traces = read(&[
+        SPOT,
+        ("one.csv", "elapsed_s,a\n0,1\n60,1\n"),
+        ("rough.csv", "elapsed_s,a,b\n0,,1\n601,2,1\n1200,,1\n1800,0,1\n"),
+        ("DE.csv", &format!("{CARBON}2021-01-01 00:00:00,,3\n")),
+        ("NL.csv", "datetime_utc,direct_g_per_kwh\n2021-01-01 00:00:00,3\n"),
+    ]);
+    let traces = traces.unwrap();
+    assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(600_000), &vec![0, 2, 2, 0]));
+    assert!(traces.grids.iter().all(|grid| grid.hours == [(3_000, 3_000)]));
+    let text = told(&traces);
+    for note in ["one: skipped", "as even: 2.", "count before: 2.", "DE: `lifecycle", "NL: `direct"] {
+        assert!(text.contains(note), "{note}: {text}");
     }
 }
