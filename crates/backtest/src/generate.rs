@@ -46,6 +46,6 @@ impl Grid {
             let mg = (mean * (1.0 - 0.25 * sun) * weather.exp()) as u64;
             (mg * 3 / 4, mg)
         };
-        Self { zone: zone.to_owned(), generated: true, hours: (0..1_440).map(hour).collect() }
+        Self { zone: zone.to_owned(), year: 0, generated: true, hours: (0..1_440).map(hour).collect() }
     }
 }

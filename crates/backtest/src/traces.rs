@@ -2,6 +2,7 @@
 
 use crate::{DAY, Error, median, money, wrong};
 use csv::StringRecord;
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::path::Path;
 use tidegate_domain::{CarbonMethod, Fact, MilliRps, Millis, Name, Reading, RegionName, Signal, Wall};
@@ -48,6 +49,8 @@ impl Availability {
 pub struct Grid {
     /// `ES`, `US-CAL-CISO`.
     pub zone: String,
+    /// That of its middle hour; 0 where it is made up.
+    pub year: i32,
     /// Made up here, not read.
     pub generated: bool,
     /// Milligrams of CO₂e per kWh by hour, direct and over the life cycle; never empty.
@@ -59,7 +62,7 @@ pub struct Grid {
 pub struct Traces {
     /// By path.
     pub availability: Vec<Availability>,
-    /// By path.
+    /// By zone, one of each.
     pub grids: Vec<Grid>,
     /// From, to, round trip.
     pub rtts: Vec<(String, String, Millis)>,
@@ -83,7 +86,22 @@ impl Traces {
             traces.notes.insert(0, "no trace of availability and no readings".to_owned());
             return Err(wrong(path.display(), traces.notes.join("; "), mend));
         }
+        traces.choose_years();
         Ok(traces)
+    }
+
+    /// One file of each grid: of the year that most files have, so that like is compared with like, and of those the latest.
+    fn choose_years(&mut self) {
+        let years: Vec<i32> = self.grids.iter().map(|grid| grid.year).collect();
+        self.grids.sort_by_cached_key(|g| {
+            (g.zone.clone(), Reverse((years.iter().filter(|y| **y == g.year).count(), g.year)))
+        });
+        self.grids.dedup_by(|a, b| a.zone == b.zone);
+        if !years.is_empty() {
+            let used: Vec<String> = self.grids.iter().map(|grid| format!("{} {}", grid.zone, grid.year)).collect();
+            let files = format!("{} of {} files", used.len(), years.len());
+            self.notes.push(format!("Grids, which made-up spot sites take in turn: {} ({files}).", used.join(", ")));
+        }
     }
 
     /// Between two zones, or else the first zones of their countries.
@@ -271,7 +289,8 @@ impl<'a> File<'a> {
         let stem = self.stem();
         let zone: Vec<&str> =
             stem.split('-').take_while(|part| !part.starts_with(|c: char| c.is_ascii_digit())).collect();
-        Ok(Grid { zone: zone.join("-"), generated: false, hours })
+        let middle = OffsetDateTime::from_unix_timestamp(last - hours.len() as i64 / 2 * 3_600);
+        Ok(Grid { zone: zone.join("-"), year: middle.map_or(0, OffsetDateTime::year), generated: false, hours })
     }
 
     fn reading(&self, row: &StringRecord) -> Result<Reading, Error> {

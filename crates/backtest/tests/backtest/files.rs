@@ -125,3 +125,12 @@ fn small_flaws_are_mended_and_noted() {
         assert!(text.contains(note), "{note}: {text}");
     }
 }
+
+#[test]
+fn one_year_of_each_grid_is_used_and_named() {
+    let [a, b, c] = [2021, 2022, 2023].map(|year| format!("{CARBON}{year}-01-01 00:00:00,1,1\n"));
+    let traces =
+        read(&[SPOT, ("ES-2021.csv", &a), ("ES-2022.csv", &b), ("ES-2023.csv", &c), ("NO-2022.csv", &b)]).unwrap();
+    assert_eq!(traces.grids.iter().map(|grid| &grid.zone).collect::<Vec<_>>(), ["ES", "NO"]);
+    assert!(told(&traces).contains("ES 2022, NO 2022 (2 of 4 files)"));
+}
