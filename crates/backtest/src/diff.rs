@@ -6,7 +6,7 @@ use crate::recipe::{Options, series};
 use crate::replay::replay;
 use crate::score::Judge;
 use crate::tables::Table;
-use crate::{Error, FORMAT, Policy, Traces, dollars};
+use crate::{Error, FORMAT, Policy, Traces, dollars, fleets};
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,6 +97,7 @@ type Leaves = BTreeMap<(String, Jurisdiction, &'static str), Leave>;
 /// One policy in one case, by names: the two may come with different fleets.
 struct Side {
     origin: Origin,
+    unplaced: Vec<String>,
     leaves: Leaves,
     /// By class and time: where to, and why.
     steps: BTreeMap<(String, u64), (String, String)>,
@@ -189,7 +190,13 @@ fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Res
         Judge { subject, rates: &subject.rates(&market), mask: &done.mask }.score(&subject.path(&done))
     };
     let score = Subject::all(case, &market).iter().map(bill).reduce(|sum, one| sum.plus(&one)).unwrap_or_default();
-    Ok(Side { origin: case.origin.clone(), leaves: leaves(fleet, policy, countries)?, steps, score })
+    Ok(Side {
+        origin: case.origin.clone(),
+        unplaced: fleets::unplaced(fleet).collect(),
+        leaves: leaves(fleet, policy, countries)?,
+        steps,
+        score,
+    })
 }
 
 /// For these countries too where the fleet has no region yet: leave that is given today is used when one is added.
@@ -235,6 +242,7 @@ fn compare(sides: &[Side; 2], diff: &mut Diff) {
         }
     }
     for (at, side) in sides.iter().enumerate() {
+        diff.notes.extend(side.unplaced.iter().cloned());
         diff.cost[at] += dollars(side.score.cost);
         diff.carbon_kg[at] += side.score.carbon_kg;
         diff.slo_minutes[at] += side.score.slo_minutes;

@@ -16,15 +16,40 @@ pub const MIGRATIONS: [f64; 5] = [0.1, 0.5, 2.0, 8.0, 24.0];
 /// What a machine carries, and a service asks for.
 const LOAD: MilliRps = MilliRps(100_000);
 /// How names of regions begin, and where these lie.
-const COUNTRIES: [(&str, &[&str]); 8] = [
-    ("US", &["us-", "eastus", "westus", "centralus"]),
-    ("DE", &["eu-central-1", "europe-west3", "germany"]),
+const COUNTRIES: &[(&str, &[&str])] = &[
+    ("US", &["us-", "eastus", "westus", "centralus", "northcentralus", "southcentralus", "westcentralus"]),
+    ("CA", &["ca-central-1", "ca-west-1", "northamerica-northeast", "canada"]),
+    ("MX", &["mx-central-1", "northamerica-south1", "mexico"]),
+    ("BR", &["sa-east-1", "southamerica-east1", "brazil"]),
+    ("CL", &["southamerica-west1", "chile"]),
+    ("DE", &["eu-central-1", "europe-west3", "europe-west10", "germany"]),
     ("NL", &["europe-west4", "westeurope"]),
-    ("BE", &["europe-west1"]),
+    ("BE", &["europe-west1", "belgium"]),
     ("IE", &["eu-west-1", "northeurope"]),
-    ("GB", &["eu-west-2", "europe-west2", "uksouth"]),
+    ("GB", &["eu-west-2", "europe-west2", "uksouth", "ukwest"]),
+    ("FR", &["eu-west-3", "europe-west9", "france"]),
+    ("CH", &["eu-central-2", "europe-west6", "switzerland"]),
+    ("IT", &["eu-south-1", "europe-west8", "europe-west12", "italy"]),
+    ("ES", &["eu-south-2", "europe-southwest1", "spain"]),
+    ("SE", &["eu-north-1", "europe-north2", "sweden"]),
+    ("FI", &["europe-north1"]),
+    ("NO", &["norway"]),
+    ("PL", &["europe-central2", "poland"]),
+    ("IL", &["il-central-1", "me-west1", "israel"]),
+    ("AE", &["me-central-1", "uae"]),
+    ("BH", &["me-south-1"]),
+    ("QA", &["me-central1", "qatar"]),
+    ("SA", &["me-central2"]),
+    ("ZA", &["af-south-1", "africa-south1", "southafrica"]),
+    ("IN", &["ap-south-1", "ap-south-2", "asia-south1", "asia-south2", "centralindia", "southindia", "westindia"]),
     ("SG", &["ap-southeast-1", "asia-southeast1", "southeastasia"]),
-    ("JP", &["ap-northeast-1", "asia-northeast1", "japan"]),
+    ("ID", &["ap-southeast-3", "asia-southeast2", "indonesia"]),
+    ("CN", &["cn-", "china"]),
+    ("HK", &["ap-east-1", "asia-east2", "eastasia"]),
+    ("TW", &["ap-east-2", "asia-east1"]),
+    ("KR", &["ap-northeast-2", "asia-northeast3", "korea"]),
+    ("JP", &["ap-northeast-1", "ap-northeast-3", "asia-northeast1", "asia-northeast2", "japan"]),
+    ("AU", &["ap-southeast-2", "ap-southeast-4", "australia"]),
 ];
 
 /// The name that is nearest to any text.
@@ -48,6 +73,12 @@ pub fn site(provider: &str, region: &str) -> (RegionName, Jurisdiction) {
     };
     let known = COUNTRIES.iter().find(|(_, starts)| starts.iter().any(begins));
     (RegionName { provider: name(provider), region: name(region) }, country(known.map_or("ZZ", |found| found.0)))
+}
+
+/// A note for each site that a rule about its real country would miss.
+pub(crate) fn unplaced(fleet: &Fleet) -> impl Iterator<Item = String> {
+    let unknown = fleet.regions.iter().filter(|r| !r.vantage_only && r.jurisdiction.as_str() == "ZZ");
+    unknown.map(|r| format!("The country of {} is not known: the policy is asked about ZZ.", r.name))
 }
 
 /// One service for each of `migrations` (dollars), all at site `home` to begin with. The sites are its first regions.

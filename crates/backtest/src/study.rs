@@ -8,7 +8,7 @@ use crate::recipe::{Options, Recipe, series};
 use crate::replay::{Replay, Step, replay};
 use crate::score::{Judge, Score};
 use crate::summary::{Role, Row, summarise};
-use crate::{DAY, Error, FORMAT, Policy, Traces, dollars, menu, wrong};
+use crate::{DAY, Error, FORMAT, Policy, Traces, dollars, fleets, menu, wrong};
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,6 +118,8 @@ pub struct Study {
     pub unbelieved: BTreeMap<&'static str, u64>,
     /// Classes for which the policy leaves no place: they have no cell.
     pub unserved: BTreeSet<String>,
+    /// What makes its figures say less than they seem to.
+    pub caveats: BTreeSet<String>,
     /// Dollars by which the optimum would be cheaper if everything were permitted.
     pub price_of_compliance: f64,
     /// By player, the product first; empty without cells.
@@ -182,6 +184,7 @@ impl Study {
             all.refused_plans += part.refused_plans;
             part.unbelieved.into_iter().for_each(|(why, count)| *all.unbelieved.entry(why).or_default() += count);
             all.unserved.extend(part.unserved);
+            all.caveats.extend(part.caveats);
             all.cells.extend(part.cells);
             all.picture = all.picture.or(part.picture);
         }
@@ -212,6 +215,7 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Erro
         refused_plans: own.refused,
         unbelieved: own.unbelieved.clone(),
         unserved: unserved.iter().map(Subject::name).collect(),
+        caveats: fleets::unplaced(&case.fleet).collect(),
         cells: subjects.par_iter().map(|subject| field.cell(subject)).collect(),
         picture: subjects.get(subjects.len().saturating_sub(3)).map(|subject| field.picture(subject)),
         ..Study::default()

@@ -69,6 +69,7 @@ impl Study {
                 self.price_of_compliance
             ));
         }
+        notes.extend(self.caveats.iter().cloned());
         notes.extend(self.unserved.iter().map(|class| format!("NOT SERVED: the policy leaves {class} no place.")));
         notes.extend(
             self.unbelieved.iter().map(|(why, count)| format!("Readings that were not believed ({why}): {count}.")),

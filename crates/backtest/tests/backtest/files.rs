@@ -134,3 +134,12 @@ fn one_year_of_each_grid_is_used_and_named() {
     assert_eq!(traces.grids.iter().map(|grid| &grid.zone).collect::<Vec<_>>(), ["ES", "NO"]);
     assert!(told(&traces).contains("ES 2022, NO 2022 (2 of 4 files)"));
 }
+
+#[test]
+fn a_site_has_a_country_or_a_note() {
+    let countries = ["eu-west-3a", "europe-west10-a", "europe-west1-b"]
+        .map(|zone| tidegate_backtest::fleets::site("", zone).1.to_string());
+    assert_eq!(countries, ["FR", "DE", "BE"]);
+    let text = told(&read(&[SPOT]).unwrap());
+    assert!(text.contains("cloud/moon-1a is not known") && text.matches("ZZ").count() == 1, "{text}");
+}
