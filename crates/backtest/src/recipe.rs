@@ -3,7 +3,7 @@
 use crate::case::{Case, Origin};
 use crate::fleets::{self, MIGRATIONS, SPOT};
 use crate::traces::{Availability, Grid, Traces};
-use crate::{DAY, Error, dollars, money, seeded, wrong};
+use crate::{DAY, Error, dollars, median, money, seeded, wrong};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -313,21 +313,23 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
     Ok(measured(Case { origin, start, readings: traces.readings.clone(), ..Case::new(fleet, ticks as usize) }, traces))
 }
 
-/// A fleet of the regions that readings speak of. A list price is the first that was read, or follows from the first of spot.
+/// A fleet of the regions that readings speak of. A list price is the median of those read, or follows from that of spot:
+/// it decides what is believed, so no single reading may set it.
 fn stand_in(said: &BTreeMap<&RegionName, Vec<Signal>>) -> Fleet {
     let sites: Vec<_> = said.keys().map(|name| ((*name).clone(), fleets::site("", name.region.as_str()).1)).collect();
     let mut fleet = fleets::made_up(&sites, 0, &MIGRATIONS, Millis(300_000));
     let economics = fleet.economics.get_or_insert_default();
     for (pool, signals) in economics.pools.iter_mut().zip(said.values()) {
-        let (mut list, mut by_spot) = (None, None);
+        let (mut list, mut by_spot) = (Vec::new(), Vec::new());
         for signal in signals.iter().rev() {
             match *signal {
-                Signal::OnDemand(price) if price.0 > 0 => list = Some(price),
-                Signal::Spot(price) if price.0 > 0 => by_spot = Some(money(dollars(price) / SPOT)),
+                Signal::OnDemand(price) if price.0 > 0 => list.push(price),
+                Signal::Spot(price) if price.0 > 0 => by_spot.push(money(dollars(price) / SPOT)),
                 Signal::Carbon(_, method) => economics.carbon_method = method,
                 Signal::OnDemand(_) | Signal::Spot(_) | Signal::Available(_) => {}
             }
         }
+        let (list, by_spot) = (median(list), median(by_spot));
         pool.list_price = list.or(by_spot).unwrap_or(pool.list_price);
         pool.spot_share = by_spot.map_or(Bps::ZERO, |_| Bps::FULL);
     }

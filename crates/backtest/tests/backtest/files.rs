@@ -143,3 +143,12 @@ fn a_site_has_a_country_or_a_note() {
     let text = told(&read(&[SPOT]).unwrap());
     assert!(text.contains("cloud/moon-1a is not known") && text.matches("ZZ").count() == 1, "{text}");
 }
+
+#[test]
+fn one_bad_price_sets_no_list_price() {
+    for (signal, bad) in [("spot", "9999"), ("on_demand", "0.0001")] {
+        let rows = [bad, "1", "1"].map(|price| format!("0,0,9,aws/a,{signal},{price}\n")).concat();
+        let text = told(&read(&[("r.csv", &format!("{READINGS}{rows}"))]).unwrap());
+        assert!(text.contains("(absurd): 1."), "{text}");
+    }
+}
