@@ -19,7 +19,7 @@ pub struct Origin {
     pub source: &'static str,
     /// `recorded`, or `synthetic` and how.
     pub prices: String,
-    /// `recorded`, `generated` or `partly generated`.
+    /// `recorded`, `generated` or `partly generated`; of a history also `partly recorded` or `not recorded`.
     pub carbon: &'static str,
 }
 

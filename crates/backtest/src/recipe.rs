@@ -309,7 +309,14 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
         ));
     }
     let (trace, sites, source) = ("readings".to_owned(), format!("all ({})", economics.pools.len()), "recorded");
-    let origin = Origin { trace, sites, first_day: 0, source, prices: source.to_owned(), carbon: source };
+    let counts = |signal: &Signal| matches!(signal, Signal::Carbon(_, method) if *method == economics.carbon_method);
+    let read = |pool: &&Pool| said.get(&fleet.regions[pool.region.at()].name).is_some_and(|all| all.iter().any(counts));
+    let carbon = match economics.pools.iter().filter(read).count() {
+        0 => "not recorded",
+        pools if pools < economics.pools.len() => "partly recorded",
+        _ => source,
+    };
+    let origin = Origin { trace, sites, first_day: 0, source, prices: source.to_owned(), carbon };
     Ok(measured(Case { origin, start, readings: traces.readings.clone(), ..Case::new(fleet, ticks as usize) }, traces))
 }
 

@@ -152,3 +152,14 @@ fn one_bad_price_sets_no_list_price() {
         assert!(text.contains("(absurd): 1."), "{text}");
     }
 }
+
+#[test]
+fn carbon_is_called_recorded_only_where_it_was() {
+    let mut rows = format!("{READINGS}0,0,9,aws/a,spot,1\n");
+    for (row, says) in
+        [("b,spot", "not recorded"), ("a,carbon_marginal", "partly recorded"), ("b,carbon_marginal", "recorded")]
+    {
+        rows.extend(["0,0,9,aws/", row, ",1\n"]);
+        assert!(told(&read(&[("r.csv", &rows)]).unwrap()).contains(&format!("Carbon: {says}.")), "{says}");
+    }
+}
