@@ -27,6 +27,8 @@ fn note<T: PartialEq>(changes: &mut Changes<T>, tick: usize, value: T) {
 pub(crate) struct Market {
     /// By region; none: it has no pool.
     pub(crate) prices: Vec<Changes<Option<Price>>>,
+    /// Ticks, of all pools together, in which a figure was stale or missing.
+    stale: usize,
     /// What was read, where anything was.
     demand: BTreeMap<(ClassIx, GroupIx), Changes<MilliRps>>,
 }
@@ -42,7 +44,7 @@ impl Market {
         readings.sort_by_key(|r| from(r));
         let mut readings = readings.into_iter().peekable();
         let (mut quotes, mut evicting, mut asked) = (vec![Quote::default(); regions], BTreeMap::new(), BTreeMap::new());
-        let mut market = Self { prices: vec![Vec::new(); regions], demand: BTreeMap::new() };
+        let mut market = Self { prices: vec![Vec::new(); regions], stale: 0, demand: BTreeMap::new() };
         for tick in 0..case.ticks {
             let now = case.start + case.time(tick);
             while let Some(reading) = readings.next_if(|r| from(r) <= now) {
@@ -65,6 +67,7 @@ impl Market {
             evicting.retain(|_, until| *until > now);
             for (at, changes) in market.prices.iter_mut().enumerate() {
                 let price = economics.pool(at.into()).map(|pool| Price::of(economics, pool, &quotes[at]));
+                market.stale += usize::from(price.is_some_and(|p| p.until <= now));
                 note(
                     changes,
                     tick,
@@ -81,6 +84,14 @@ impl Market {
             }
         }
         market
+    }
+
+    /// Says for how much of the time the contest was unequal, if for any.
+    pub(crate) fn staleness(&self, case: &Case) -> Option<String> {
+        (self.stale > 0).then(|| {
+let share = 100.0 * self.stale as f64 / (case.ticks * case.economics().pools.len()) as f64;
+format!("Figures were stale or missing for {share:.1} % of the pools' time: rivals move on those, Tidegate may not.")
+})
     }
 }
 

@@ -215,7 +215,7 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Erro
         refused_plans: own.refused,
         unbelieved: own.unbelieved.clone(),
         unserved: unserved.iter().map(Subject::name).collect(),
-        caveats: fleets::unplaced(&case.fleet).collect(),
+        caveats: fleets::unplaced(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case)).collect(),
         cells: subjects.par_iter().map(|subject| field.cell(subject)).collect(),
         picture: subjects.get(subjects.len().saturating_sub(3)).map(|subject| field.picture(subject)),
         ..Study::default()

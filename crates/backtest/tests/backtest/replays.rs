@@ -289,3 +289,11 @@ fn a_rival_that_serves_nobody_wins_nothing() {
     assert!(row["pareto"] == false && row["ratio"]["mean"].is_null(), "{row}");
     assert!([report.to_string(), report.html(&[])].iter().all(|text| text.contains("NOT SERVED")));
 }
+
+#[test]
+fn a_report_tells_how_much_was_stale() {
+    let mut case = two_sites(&[(0, 1.0)]);
+    assert!(study(&case, &shipped(), &[]).caveats.is_empty());
+    case.readings[1].fresh_until = case.start + case.time(20);
+    assert!(study(&case, &shipped(), &[]).caveats.iter().any(|note| note.contains("missing for 25.0 %")));
+}
