@@ -1,6 +1,7 @@
 //! `cargo xtask bench economics`: how close the controller comes to the best in hindsight, gate by gate (`docs/backtest.md`).
 
 mod adversary;
+mod designed;
 mod gates;
 mod ratios;
 mod sparring;
@@ -92,7 +93,7 @@ fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
             Part::Tuning | Part::Rest if cli.unseen => {}
             Part::Whole | Part::Tuning | Part::Rest => {
                 let study = ratios::study(&traces, part, &options, &policy)?;
-                if part == Part::Whole && recorded && !cli.unseen {
+                if part == Part::Whole && !cli.unseen && designed::on(&traces.availability) {
                     ratios::reference(&study, &mut gates);
                 }
                 tables.push(ratios::judge(&study, cli.unseen || part == Part::Rest, &mut gates));

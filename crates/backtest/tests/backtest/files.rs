@@ -1,6 +1,7 @@
 //! Traces as they come, and their faults.
 
-use crate::shipped;
+use crate::{TICK, designed, shipped};
+use tidegate_backtest::traces::Availability;
 use tidegate_backtest::{Against, Error, Options, Policy, Traces, backtest, money};
 use tidegate_domain::Millis;
 
@@ -162,4 +163,16 @@ fn carbon_is_called_recorded_only_where_it_was() {
         rows.extend(["0,0,9,aws/", row, ",1\n"]);
         assert!(told(&read(&[("r.csv", &rows)]).unwrap()).contains(&format!("Carbon: {says}.")), "{says}");
     }
+}
+
+#[test]
+fn reference_rows_bind_only_their_own_files() {
+    let mut files = designed::FILES.map(|(sites, rows, sum)| {
+        let mut sites = vec![(String::new(), vec![0; rows]); sites];
+        sites[0].1[0] = u32::try_from(sum).unwrap();
+        Availability { name: String::new(), generated: false, tick: TICK, sites }
+    });
+    assert!(designed::on(&files) && !designed::on(&files[..1]));
+    files[1].sites[1].1[0] = 1;
+    assert!(!designed::on(&files));
 }

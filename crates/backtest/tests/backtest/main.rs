@@ -1,5 +1,7 @@
 //! The backtest is held to sums by hand, to brute force, and to what must not change its results.
 
+#[path = "../../benches/economics/designed.rs"]
+mod designed;
 mod files;
 mod oracles;
 mod replays;
