@@ -45,7 +45,7 @@ struct Cli {
     /// Spot is to be had where a trace counts so many machines.
     #[arg(long, default_value_t = 1)]
     need: u32,
-    /// Of generated traces, synthetic prices and short lives.
+    /// Of generated traces, synthetic prices and the draw of short lives: try several to see how far the tails spread.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Only these parts, by commas.

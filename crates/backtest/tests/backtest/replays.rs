@@ -297,3 +297,16 @@ fn a_report_tells_how_much_was_stale() {
     case.readings[1].fresh_until = case.start + case.time(20);
     assert!(study(&case, &shipped(), &[]).caveats.iter().any(|note| note.contains("missing for 25.0 %")));
 }
+
+#[test]
+fn another_seed_draws_other_lives() {
+    let traces = traces(1, 5);
+    let first_days = |seed| {
+        let options = Options { sweep: true, seed, ..Options::default() };
+        tidegate_backtest::recipe::spot(&traces, &options, &[1.0])
+            .iter()
+            .map(|make| make().origin.first_day)
+            .collect::<Vec<_>>()
+    };
+    assert_ne!(first_days(1), first_days(2));
+}
