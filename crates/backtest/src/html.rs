@@ -67,7 +67,10 @@ fn study(study: &Study) -> String {
         (above(own.ratio.mean), "above the optimum, mean"),
         (above(own.ratio.worst), "in the worst cell"),
         (format!("{:.2}", f64::from(own.total.economic_moves) / days), "moves of a class a day"),
-        (own.flaps_above_optimum.to_string(), "flaps above the optimum's"),
+        match own.flaps_above_with_shares {
+            0 => (own.flaps_above_optimum.to_string(), "flaps above the optimum's"),
+            more => (format!("{} + {more}", own.flaps_above_optimum), "flaps above the optimum's: one site + shares"),
+        },
         (own.total.violations().to_string(), "violations"),
     ];
     let figures = figures.map(|(figure, what)| format!("<div><b>{figure}</b>{what}</div>")).concat();

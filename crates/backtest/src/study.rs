@@ -69,6 +69,8 @@ pub struct Cell {
     pub class: String,
     /// Dollars that the class declares for a move.
     pub migration: f64,
+    /// Limits spread it over regions: the optimum has other mixes than the product, and its flaps are no bound.
+    pub shares: bool,
     /// By player.
     pub scores: BTreeMap<String, Score>,
 }
@@ -261,6 +263,8 @@ impl Field<'_> {
             days: case.time(case.ticks).0 as f64 / DAY.0 as f64,
             class: subject.name(),
             migration,
+            shares: !subject.costing.workload.one_site
+                && game.layouts.iter().zip(&game.open).any(|(layout, open)| *open && layout.len() > 1),
             scores,
         }
     }

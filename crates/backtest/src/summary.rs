@@ -68,8 +68,10 @@ pub struct Row {
     pub by_migration: Vec<(f64, Spread)>,
     /// Of all cells.
     pub total: Score,
-    /// Return flaps beyond the optimum's, cell by cell.
+    /// Return flaps beyond the optimum's, cell by cell, on single sites.
     pub flaps_above_optimum: u32,
+    /// The same in cells with [`Cell::shares`].
+    pub flaps_above_with_shares: u32,
     /// A contestant that broke a rule.
     pub disqualified: bool,
     /// No other contestant that kept the rules is as good in billed dollars, carbon and SLO minutes, and better in one.
@@ -88,13 +90,21 @@ pub(crate) fn summarise(cells: &[Cell], players: Vec<(String, Role)>) -> Vec<Row
             |m: &f64| Some((*m, Spread::of(cells.iter().filter(|c| c.migration == *m).map(|c| c.ratio(&player)))?));
         let total = cells.iter().map(|cell| &cell.scores[&player]).fold(Score::default(), Score::plus);
         let means = if total.unserved > 0 { Vec::new() } else { resampled(cells, &draws, &player) };
+        let above = |shares: bool| {
+            cells
+                .iter()
+                .filter(|c| c.shares == shares)
+                .map(|c| c.scores[&player].flaps.saturating_sub(c.optimum().flaps))
+                .sum()
+        };
         Some(Row {
             role,
             ratio: Spread::of(cells.iter().map(|cell| cell.ratio(&player)))?,
             above_product: interval(means.iter().zip(&product).map(|(own, product)| own - product).collect()),
             interval: interval(means),
             by_migration: migrations.iter().filter_map(at).collect(),
-            flaps_above_optimum: cells.iter().map(|c| c.scores[&player].flaps.saturating_sub(c.optimum().flaps)).sum(),
+            flaps_above_optimum: above(false),
+            flaps_above_with_shares: above(true),
             disqualified: role != Role::Hindsight && total.violations() > 0,
             pareto: false,
             total,

@@ -69,6 +69,11 @@ impl Study {
                 self.price_of_compliance
             ));
         }
+        let shares = self.cells.iter().filter(|cell| cell.shares).count();
+        if shares > 0 {
+            let why = "it may take a mix before Tidegate is offered it, so its count is no bound";
+            notes.push(format!("Cells with shares: {shares}. Their flaps above the optimum's are told apart: {why}."));
+        }
         notes.extend(self.caveats.iter().cloned());
         notes.extend(self.unserved.iter().map(|class| format!("NOT SERVED: the policy leaves {class} no place.")));
         notes.extend(
@@ -105,11 +110,22 @@ impl Study {
                     terms.iter().map(|t| total.terms[*t as usize]).chain([dollars(total.cost), total.carbon_kg]);
                 figures.map(|figure| format!("{figure:.2}")).collect()
             }),
-            table("Moves", "economic|other|return flaps|above optimum|weight variation|SLO minutes", &|row| {
-                let t = &row.total;
-                let counts = [t.economic_moves, t.other_moves, t.flaps, row.flaps_above_optimum].map(|n| n.to_string());
-                counts.into_iter().chain([t.weight_variation, t.slo_minutes].map(|f| format!("{f:.1}"))).collect()
-            }),
+            table(
+                "Moves",
+                "economic|other|return flaps|above optimum: one site|shares|weight variation|SLO minutes",
+                &|row| {
+                    let t = &row.total;
+                    let counts = [
+                        t.economic_moves,
+                        t.other_moves,
+                        t.flaps,
+                        row.flaps_above_optimum,
+                        row.flaps_above_with_shares,
+                    ]
+                    .map(|n| n.to_string());
+                    counts.into_iter().chain([t.weight_variation, t.slo_minutes].map(|f| format!("{f:.1}"))).collect()
+                },
+            ),
             table(
                 "Residencies, and violations",
                 "< 30 min|< 4 h|< 1 d|< 7 d|longer|forbidden|hasty|in a freeze",

@@ -214,6 +214,8 @@ fn a_fleet_with_shares_and_one_with_single_sites_are_replayed() {
     for (case, cells) in [(case, 8), (single, 5)] {
         let study = study(&case, &shipped(), &Against::baselines());
         let own = &study.rows[0];
+        let greedy = study.rows.iter().find(|row| row.player == "greedy").unwrap();
+        assert_eq!((greedy.flaps_above_with_shares > 0, greedy.flaps_above_optimum > 0), (cells == 8, cells == 5));
         assert_eq!((study.cells.len(), own.total.violations(), study.refused_plans), (cells, 0, 0), "{own:?}");
         assert!(
             own.total.economic_moves > 0 && (1.0..study.rows[1].ratio.mean).contains(&own.ratio.mean),
