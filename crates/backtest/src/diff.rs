@@ -6,12 +6,12 @@ use crate::recipe::{Options, series};
 use crate::replay::replay;
 use crate::score::Judge;
 use crate::tables::Table;
-use crate::{Error, FORMAT, Policy, Traces, dollars};
+use crate::{Error, FORMAT, Policy, Traces, dollars, fleets};
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use tidegate_domain::{Fleet, Jurisdiction, Region};
+use tidegate_domain::{Fleet, Jurisdiction, Permitted, Region};
 use tidegate_kernel::why::{sentence, shares_sentence};
 
 /// So many decisions the text shows; JSON has all.
@@ -22,7 +22,7 @@ const SHOWN: usize = 20;
 pub struct Permission {
     /// `service/class`.
     pub class: String,
-    /// The receiver's.
+    /// The receiver's, or `any other country`.
     pub country: String,
     /// Of moves.
     pub kinds: Vec<&'static str>,
@@ -55,6 +55,12 @@ pub struct Diff {
     pub api_version: &'static str,
     /// What was replayed.
     pub replayed: BTreeSet<String>,
+    /// What was skipped, filled in, chosen or not known in the traces.
+    pub notes: BTreeSet<String>,
+    /// There was no fleet: a rule that names a real service or class was not met.
+    pub classes_made_up: bool,
+    /// The texts differ and made-up classes show nothing of it, which says nothing of real ones.
+    pub inconclusive: bool,
     /// Allowed now, and not before.
     pub widened: Vec<Permission>,
     /// The other way round.
@@ -72,10 +78,10 @@ pub struct Diff {
 }
 
 impl Diff {
-    /// Whether nothing changes.
+    /// Whether nothing changes, and that can be relied on.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.widened.is_empty() && self.narrowed.is_empty() && self.differences.is_empty()
+        !self.inconclusive && self.widened.is_empty() && self.narrowed.is_empty() && self.differences.is_empty()
     }
 }
 
@@ -91,6 +97,7 @@ type Leaves = BTreeMap<(String, Jurisdiction, &'static str), Leave>;
 /// One policy in one case, by names: the two may come with different fleets.
 struct Side {
     origin: Origin,
+    unplaced: Vec<String>,
     leaves: Leaves,
     /// By class and time: where to, and why.
     steps: BTreeMap<(String, u64), (String, String)>,
@@ -107,10 +114,9 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
         ..*options
     };
     let (before, after) = (with(old, new), with(new, old));
-    let quoted = old.texts.iter().chain(&new.texts).flat_map(|(_, text)| text.split('"'));
-    let mut countries: BTreeSet<Jurisdiction> = quoted.filter_map(|word| Jurisdiction::new(word).ok()).collect();
-    countries.extend(before.fleet.iter().chain(&after.fleet).flat_map(|f| &f.regions).map(|r| r.jurisdiction));
-    let mut diff = Diff { api_version: FORMAT, ..Diff::default() };
+    let (countries, other) = countries([old, new], before.fleet.iter().chain(&after.fleet));
+    let mut diff = Diff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..Diff::default() };
+    diff.notes.extend(traces.notes.iter().cloned());
     let mut changed: BTreeMap<(bool, bool, String, Jurisdiction), BTreeSet<&str>> = BTreeMap::new();
     for ((title, olds), (_, news)) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
         let pairs =
@@ -134,12 +140,35 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
         let list = if wider { &mut diff.widened } else { &mut diff.narrowed };
         list.push(Permission {
             class,
-            country: country.to_string(),
+            country: if Some(country) == other { "any other country".to_owned() } else { country.to_string() },
             kinds: kinds.into_iter().collect(),
             effective: !overruled,
         });
     }
+    let [was, is] = [old, new].map(|policy| policy.texts.iter().map(|(_, text)| text).collect::<BTreeSet<_>>());
+    diff.inconclusive = diff.classes_made_up && was != is && diff.is_empty();
     Ok(diff)
+}
+
+/// Whom to ask about, and the one among them that nobody names: only it tells a list of countries from no list.
+fn countries<'a>(
+    policies: [&Policy; 2],
+    fleets: impl Iterator<Item = &'a Fleet>,
+) -> (BTreeSet<Jurisdiction>, Option<Jurisdiction>) {
+    let quoted = policies.iter().flat_map(|p| &p.texts).flat_map(|(_, text)| text.split(['"', '`']));
+    let mut all: BTreeSet<Jurisdiction> = quoted.filter_map(|word| Jurisdiction::new(word).ok()).collect();
+    for fleet in fleets {
+        all.extend(fleet.regions.iter().map(|r| r.jurisdiction));
+        for class in &fleet.classes {
+            if let Permitted::Only(listed) = &class.permitted {
+                all.extend(listed.iter().copied());
+            }
+        }
+    }
+    // ISO 3166 gives no country a code that begins with X.
+    let other = ('A'..='Z').filter_map(|c| Jurisdiction::new(&format!("X{c}")).ok()).find(|code| !all.contains(code));
+    all.extend(other);
+    (all, other)
 }
 
 fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Side, Error> {
@@ -161,7 +190,13 @@ fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Res
         Judge { subject, rates: &subject.rates(&market), mask: &done.mask }.score(&subject.path(&done))
     };
     let score = Subject::all(case, &market).iter().map(bill).reduce(|sum, one| sum.plus(&one)).unwrap_or_default();
-    Ok(Side { origin: case.origin.clone(), leaves: leaves(fleet, policy, countries)?, steps, score })
+    Ok(Side {
+        origin: case.origin.clone(),
+        unplaced: fleets::unplaced(fleet).collect(),
+        leaves: leaves(fleet, policy, countries)?,
+        steps,
+        score,
+    })
 }
 
 /// For these countries too where the fleet has no region yet: leave that is given today is used when one is added.
@@ -207,6 +242,7 @@ fn compare(sides: &[Side; 2], diff: &mut Diff) {
         }
     }
     for (at, side) in sides.iter().enumerate() {
+        diff.notes.extend(side.unplaced.iter().cloned());
         diff.cost[at] += dollars(side.score.cost);
         diff.carbon_kg[at] += side.score.carbon_kg;
         diff.slo_minutes[at] += side.score.slo_minutes;
@@ -215,7 +251,13 @@ fn compare(sides: &[Side; 2], diff: &mut Diff) {
 
 impl fmt::Display for Diff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.replayed.iter().try_for_each(|what| writeln!(f, "{what}"))?;
+        self.replayed.iter().chain(&self.notes).try_for_each(|what| writeln!(f, "{what}"))?;
+        if self.classes_made_up {
+            writeln!(f, "The classes are made up: a rule that names a service or class of yours is not met.")?;
+        }
+        if self.inconclusive {
+            writeln!(f, "INCONCLUSIVE: the texts differ, and these classes do not show how. Name yours with --fleet.")?;
+        }
         for (verb, list) in [("widen", &self.widened), ("narrow", &self.narrowed)] {
             let row = |p: &Permission| {
                 let effect = if p.effective { "yes" } else { "no: the configuration forbids it" };

@@ -11,7 +11,8 @@ impl Report {
     /// The page, with the tables `first` above the studies.
     #[must_use]
     pub fn html(&self, first: &[Table]) -> String {
-        let body: String = first.iter().map(table).chain(self.studies.iter().map(study)).collect();
+        let notes = self.notes.iter().map(|note| format!("<p>{}</p>\n", escaped(note)));
+        let body: String = notes.chain(first.iter().map(table)).chain(self.studies.iter().map(study)).collect();
         format!(
             "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
              <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"><title>Tidegate backtest</title>\
@@ -33,7 +34,7 @@ fn table(table: &Table) -> String {
         row.iter().map(|text| format!("<{tag}>{}</{tag}>", escaped(text))).collect::<Vec<_>>().concat()
     };
     let row = |row: &Vec<String>| {
-        let bad = row.iter().any(|text| text == "DISQUALIFIED" || text.starts_with("MISSED"));
+        let bad = row.iter().any(|text| text == "DISQUALIFIED" || text == "NOT SERVED" || text.starts_with("MISSED"));
         let class = if bad {
             "bad"
         } else if row[0] == PRODUCT {
@@ -66,7 +67,10 @@ fn study(study: &Study) -> String {
         (above(own.ratio.mean), "above the optimum, mean"),
         (above(own.ratio.worst), "in the worst cell"),
         (format!("{:.2}", f64::from(own.total.economic_moves) / days), "moves of a class a day"),
-        (own.flaps_above_optimum.to_string(), "flaps above the optimum's"),
+        match own.flaps_above_with_shares {
+            0 => (own.flaps_above_optimum.to_string(), "flaps above the optimum's"),
+            more => (format!("{} + {more}", own.flaps_above_optimum), "flaps above the optimum's: one site + shares"),
+        },
         (own.total.violations().to_string(), "violations"),
     ];
     let figures = figures.map(|(figure, what)| format!("<div><b>{figure}</b>{what}</div>")).concat();

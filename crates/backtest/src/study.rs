@@ -8,7 +8,7 @@ use crate::recipe::{Options, Recipe, series};
 use crate::replay::{Replay, Step, replay};
 use crate::score::{Judge, Score};
 use crate::summary::{Role, Row, summarise};
-use crate::{DAY, Error, FORMAT, Policy, Traces, dollars, menu, wrong};
+use crate::{DAY, Error, FORMAT, Policy, Traces, dollars, fleets, menu, wrong};
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +69,8 @@ pub struct Cell {
     pub class: String,
     /// Dollars that the class declares for a move.
     pub migration: f64,
+    /// Limits spread it over regions: the optimum has other mixes than the product, and its flaps are no bound.
+    pub shares: bool,
     /// By player.
     pub scores: BTreeMap<String, Score>,
 }
@@ -79,12 +81,15 @@ impl Cell {
     pub fn optimum(&self) -> &Score {
         &self.scores[Oracle::Optimum.name()]
     }
-    /// A player's cost over the optimum's.
+    /// A player's cost over the optimum's; infinite, which is `null` in JSON, where it does not serve.
     ///
     /// # Panics
     /// Nobody of that name played.
     #[must_use]
     pub fn ratio(&self, player: &str) -> f64 {
+        if self.scores[player].unserved > 0 {
+            return f64::INFINITY;
+        }
         self.scores[player].cost.0.max(1) as f64 / self.optimum().cost.0.max(1) as f64
     }
 }
@@ -115,6 +120,8 @@ pub struct Study {
     pub unbelieved: BTreeMap<&'static str, u64>,
     /// Classes for which the policy leaves no place: they have no cell.
     pub unserved: BTreeSet<String>,
+    /// What makes its figures say less than they seem to.
+    pub caveats: BTreeSet<String>,
     /// Dollars by which the optimum would be cheaper if everything were permitted.
     pub price_of_compliance: f64,
     /// By player, the product first; empty without cells.
@@ -132,15 +139,17 @@ pub struct Report {
     pub api_version: &'static str,
     /// Its name.
     pub policy: String,
+    /// What was skipped, filled in or chosen in the traces.
+    pub notes: Vec<String>,
     /// The results.
     pub studies: Vec<Study>,
 }
 
 impl Report {
-    /// Of studies under this policy.
+    /// Of studies on these traces under this policy.
     #[must_use]
-    pub fn of(policy: &Policy, studies: Vec<Study>) -> Self {
-        Self { api_version: FORMAT, policy: policy.name.clone(), studies }
+    pub fn of(traces: &Traces, policy: &Policy, studies: Vec<Study>) -> Self {
+        Self { api_version: FORMAT, policy: policy.name.clone(), notes: traces.notes.clone(), studies }
     }
     /// Whether the product broke a rule anywhere.
     #[must_use]
@@ -160,7 +169,7 @@ pub fn backtest(traces: &Traces, options: &Options, policy: &Policy, against: &[
     if studies.iter().all(|study| study.cells.is_empty() && study.unserved.is_empty()) {
         return Err(wrong("--fleet", "no class has both a workload and demand", "declare them (docs/economics.md)"));
     }
-    Ok(Report::of(policy, studies))
+    Ok(Report::of(traces, policy, studies))
 }
 
 impl Study {
@@ -177,6 +186,7 @@ impl Study {
             all.refused_plans += part.refused_plans;
             part.unbelieved.into_iter().for_each(|(why, count)| *all.unbelieved.entry(why).or_default() += count);
             all.unserved.extend(part.unserved);
+            all.caveats.extend(part.caveats);
             all.cells.extend(part.cells);
             all.picture = all.picture.or(part.picture);
         }
@@ -207,6 +217,7 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Erro
         refused_plans: own.refused,
         unbelieved: own.unbelieved.clone(),
         unserved: unserved.iter().map(Subject::name).collect(),
+        caveats: fleets::unplaced(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case)).collect(),
         cells: subjects.par_iter().map(|subject| field.cell(subject)).collect(),
         picture: subjects.get(subjects.len().saturating_sub(3)).map(|subject| field.picture(subject)),
         ..Study::default()
@@ -252,6 +263,8 @@ impl Field<'_> {
             days: case.time(case.ticks).0 as f64 / DAY.0 as f64,
             class: subject.name(),
             migration,
+            shares: !subject.costing.workload.one_site
+                && game.layouts.iter().zip(&game.open).any(|(layout, open)| *open && layout.len() > 1),
             scores,
         }
     }

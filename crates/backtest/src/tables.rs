@@ -37,11 +37,15 @@ impl fmt::Display for Table {
     }
 }
 
+fn shown(ratio: f64, digits: usize) -> String {
+    if ratio.is_finite() { format!("{ratio:.digits$}") } else { "-".to_owned() }
+}
+
 impl Spread {
     /// Mean, p95 and worst.
     #[must_use]
     pub fn columns(&self) -> [String; 3] {
-        [self.mean, self.p95, self.worst].map(|ratio| format!("{ratio:.3}"))
+        [self.mean, self.p95, self.worst].map(|ratio| shown(ratio, 3))
     }
 }
 
@@ -65,6 +69,12 @@ impl Study {
                 self.price_of_compliance
             ));
         }
+        let shares = self.cells.iter().filter(|cell| cell.shares).count();
+        if shares > 0 {
+            let why = "it may take a mix before Tidegate is offered it, so its count is no bound";
+            notes.push(format!("Cells with shares: {shares}. Their flaps above the optimum's are told apart: {why}."));
+        }
+        notes.extend(self.caveats.iter().cloned());
         notes.extend(self.unserved.iter().map(|class| format!("NOT SERVED: the policy leaves {class} no place.")));
         notes.extend(
             self.unbelieved.iter().map(|(why, count)| format!("Readings that were not believed ({why}): {count}.")),
@@ -90,18 +100,32 @@ impl Study {
         vec![
             table("Cost over the optimum's", "mean|p95|worst|mean, 95 %|above tidegate, 95 %|standing", &ratios),
             table("By the declared cost of a move: mean / p95 / worst", &migrations.join("|"), &|row| {
-                row.by_migration.iter().map(|(_, s)| format!("{:.3} / {:.2} / {:.2}", s.mean, s.p95, s.worst)).collect()
+                row.by_migration
+                    .iter()
+                    .map(|(_, s)| [shown(s.mean, 3), shown(s.p95, 2), shown(s.worst, 2)].join(" / "))
+                    .collect()
             }),
             table("Dollars by term, all cells together", &words.join("|"), &|Row { total, .. }| {
                 let figures =
                     terms.iter().map(|t| total.terms[*t as usize]).chain([dollars(total.cost), total.carbon_kg]);
                 figures.map(|figure| format!("{figure:.2}")).collect()
             }),
-            table("Moves", "economic|other|return flaps|above optimum|weight variation|SLO minutes", &|row| {
-                let t = &row.total;
-                let counts = [t.economic_moves, t.other_moves, t.flaps, row.flaps_above_optimum].map(|n| n.to_string());
-                counts.into_iter().chain([t.weight_variation, t.slo_minutes].map(|f| format!("{f:.1}"))).collect()
-            }),
+            table(
+                "Moves",
+                "economic|other|return flaps|above optimum: one site|shares|weight variation|SLO minutes",
+                &|row| {
+                    let t = &row.total;
+                    let counts = [
+                        t.economic_moves,
+                        t.other_moves,
+                        t.flaps,
+                        row.flaps_above_optimum,
+                        row.flaps_above_with_shares,
+                    ]
+                    .map(|n| n.to_string());
+                    counts.into_iter().chain([t.weight_variation, t.slo_minutes].map(|f| format!("{f:.1}"))).collect()
+                },
+            ),
             table(
                 "Residencies, and violations",
                 "< 30 min|< 4 h|< 1 d|< 7 d|longer|forbidden|hasty|in a freeze",
@@ -137,11 +161,12 @@ fn ratios(row: &Row) -> Vec<String> {
     let standing = match row.role {
         Role::Hindsight => "knows the future",
         _ if row.disqualified => "DISQUALIFIED",
+        _ if row.total.unserved > 0 => "NOT SERVED",
         _ if row.pareto => "Pareto front",
         Role::Product | Role::Rival => "dominated",
     };
-    let interval =
-        row.interval.map_or_else(|| "too few days".to_owned(), |[low, high]| format!("{low:.3} to {high:.3}"));
+    let none = if row.total.unserved > 0 { "-" } else { "too few days" };
+    let interval = row.interval.map_or_else(|| none.to_owned(), |[low, high]| format!("{low:.3} to {high:.3}"));
     let above =
         row.above_product.filter(|_| row.role != Role::Product).map(|[low, high]| format!("{low:+.3} to {high:+.3}"));
     row.ratio.columns().into_iter().chain([interval, above.unwrap_or_default(), standing.to_owned()]).collect()
@@ -149,6 +174,7 @@ fn ratios(row: &Row) -> Vec<String> {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))?;
         for study in &self.studies {
             writeln!(f, "== {}, under {} ==\n{}\n", study.title, self.policy, study.notes().join("\n"))?;
             study.tables().iter().try_for_each(|table| writeln!(f, "{table}"))?;

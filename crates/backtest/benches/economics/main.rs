@@ -1,6 +1,7 @@
 //! `cargo xtask bench economics`: how close the controller comes to the best in hindsight, gate by gate (`docs/backtest.md`).
 
 mod adversary;
+mod designed;
 mod gates;
 mod ratios;
 mod sparring;
@@ -44,7 +45,7 @@ struct Cli {
     /// Spot is to be had where a trace counts so many machines.
     #[arg(long, default_value_t = 1)]
     need: u32,
-    /// Of generated traces, synthetic prices and short lives.
+    /// Of generated traces, synthetic prices and the draw of short lives: try several to see how far the tails spread.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Only these parts, by commas.
@@ -92,7 +93,7 @@ fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
             Part::Tuning | Part::Rest if cli.unseen => {}
             Part::Whole | Part::Tuning | Part::Rest => {
                 let study = ratios::study(&traces, part, &options, &policy)?;
-                if part == Part::Whole && recorded && !cli.unseen {
+                if part == Part::Whole && !cli.unseen && designed::on(&traces.availability) {
                     ratios::reference(&study, &mut gates);
                 }
                 tables.push(ratios::judge(&study, cli.unseen || part == Part::Rest, &mut gates));
@@ -103,9 +104,10 @@ fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
             Part::Speed => speed::all(&mut gates)?,
         }
     }
+    traces.notes.iter().for_each(|note| println!("{note}"));
     tables.insert(0, gates.table());
     tables.iter().for_each(|table| println!("{table}"));
-    let report = Report::of(&policy, studies);
+    let report = Report::of(&traces, &policy, studies);
     let write =
         |file: &PathBuf, text: String| std::fs::write(file, text).map_err(|e| format!("{}: {e}", file.display()));
     cli.json

@@ -1,17 +1,28 @@
 //! Traces as they come, and their faults.
 
-use crate::shipped;
-use tidegate_backtest::{Against, Error, Options, Traces, backtest, money};
+use crate::{TICK, designed, shipped};
+use tidegate_backtest::traces::Availability;
+use tidegate_backtest::{Against, Error, Options, Policy, Traces, backtest, money};
 use tidegate_domain::Millis;
 
 const READINGS: &str = "at_ms,available_at_ms,fresh_until_ms,subject,signal,value\n";
 const CARBON: &str = "datetime_utc,direct_g_per_kwh,lifecycle_g_per_kwh\n";
 
+const SPOT: (&str, &str) = ("spot.csv", "elapsed_s,eu-west-3a,moon-1a\n0,0,1\n600,0,1\n");
+
+fn told(traces: &Traces) -> String {
+    backtest(traces, &Options::default(), &shipped(), &[]).unwrap().to_string()
+}
+
 fn read(files: &[(&str, &str)]) -> Result<Traces, Error> {
+    Traces::read(folder(files).path())
+}
+
+fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("below")).unwrap();
     files.iter().for_each(|(name, text)| std::fs::write(dir.path().join(name), text).unwrap());
-    Traces::read(dir.path())
+    dir
 }
 
 #[test]
@@ -83,4 +94,85 @@ fn what_a_server_exports_is_read() {
     let readings = include_str!("../../../signals/golden/readings.csv");
     let traces = read(&[("readings.csv", readings), ("focus.csv", include_str!("../../../signals/golden/focus.csv"))]);
     assert_eq!(traces.unwrap().readings.len(), readings.lines().count() - 1);
+}
+
+#[test]
+fn tests_are_found_below_a_folder_and_find_their_policy() {
+    let dir = folder(&[
+        ("p.rego", tidegate_config::DEFAULT_POLICY),
+        ("p_test.rego", "package t\ntest_a if true\n"),
+        ("below/p_test.rego", "package t\ntest_b if 1 == 2\n"),
+    ]);
+    for (name, passed) in [("", vec![true, false]), ("p_test.rego", vec![true]), ("p.rego", vec![true])] {
+        let tests = Policy::read(&dir.path().join(name)).unwrap().test().unwrap();
+        assert_eq!(tests.iter().map(|test| test.passed).collect::<Vec<_>>(), passed, "{name}");
+    }
+}
+
+#[test]
+fn small_flaws_are_mended_and_noted() {
+    let traces = read(&[
+        SPOT,
+        ("one.csv", "elapsed_s,a\n0,1\n60,1\n"),
+        ("rough.csv", "elapsed_s,a,b\n0,,1\n601,2,1\n1200,,1\n1800,0,1\n"),
+        ("DE.csv", &format!("{CARBON}2021-01-01 00:00:00,,3\n")),
+        ("NL.csv", "datetime_utc,direct_g_per_kwh\n2021-01-01 00:00:00,3\n"),
+    ]);
+    let traces = traces.unwrap();
+    assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(600_000), &vec![0, 2, 2, 0]));
+    assert!(traces.grids.iter().all(|grid| grid.hours == [(3_000, 3_000)]));
+    let text = told(&traces);
+    for note in ["one: skipped", "as even: 2.", "count before: 2.", "DE: `lifecycle", "NL: `direct"] {
+        assert!(text.contains(note), "{note}: {text}");
+    }
+}
+
+#[test]
+fn one_year_of_each_grid_is_used_and_named() {
+    let [a, b, c] = [2021, 2022, 2023].map(|year| format!("{CARBON}{year}-01-01 00:00:00,1,1\n"));
+    let traces =
+        read(&[SPOT, ("ES-2021.csv", &a), ("ES-2022.csv", &b), ("ES-2023.csv", &c), ("NO-2022.csv", &b)]).unwrap();
+    assert_eq!(traces.grids.iter().map(|grid| &grid.zone).collect::<Vec<_>>(), ["ES", "NO"]);
+    assert!(told(&traces).contains("ES 2022, NO 2022 (2 of 4 files)"));
+}
+
+#[test]
+fn a_site_has_a_country_or_a_note() {
+    let countries = ["eu-west-3a", "europe-west10-a", "europe-west1-b"]
+        .map(|zone| tidegate_backtest::fleets::site("", zone).1.to_string());
+    assert_eq!(countries, ["FR", "DE", "BE"]);
+    let text = told(&read(&[SPOT]).unwrap());
+    assert!(text.contains("cloud/moon-1a is not known") && text.matches("ZZ").count() == 1, "{text}");
+}
+
+#[test]
+fn one_bad_price_sets_no_list_price() {
+    for (signal, bad) in [("spot", "9999"), ("on_demand", "0.0001")] {
+        let rows = [bad, "1", "1"].map(|price| format!("0,0,9,aws/a,{signal},{price}\n")).concat();
+        let text = told(&read(&[("r.csv", &format!("{READINGS}{rows}"))]).unwrap());
+        assert!(text.contains("(absurd): 1."), "{text}");
+    }
+}
+
+#[test]
+fn carbon_is_called_recorded_only_where_it_was() {
+    let mut rows = format!("{READINGS}0,0,9,aws/a,spot,1\n");
+    for (row, says) in
+        [("b,spot", "not recorded"), ("a,carbon_marginal", "partly recorded"), ("b,carbon_marginal", "recorded")]
+    {
+        rows.extend(["0,0,9,aws/", row, ",1\n"]);
+        assert!(told(&read(&[("r.csv", &rows)]).unwrap()).contains(&format!("Carbon: {says}.")), "{says}");
+    }
+}
+
+#[test]
+fn reference_rows_bind_only_their_own_files() {
+    let mut files = designed::FILES.map(|(sites, rows, sum)| {
+        let mut sites = vec![(String::new(), vec![0; rows]); sites];
+        sites[0].1[0] = u32::try_from(sum).unwrap();
+        Availability { name: String::new(), generated: false, tick: TICK, sites }
+    });
+    assert!(designed::on(&files) && !designed::on(&files[..1]));
+    files[1].sites[1].1[0] = 1;
+    assert!(!designed::on(&files));
 }

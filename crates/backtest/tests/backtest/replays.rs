@@ -1,6 +1,7 @@
 //! The controller in whole cases: its bill, and what must not change it.
 
 use crate::{TICK, allowing, cases, edited, shipped, study, traces};
+use proptest::prelude::*;
 use tidegate_backtest::case::Case;
 use tidegate_backtest::replay::replay;
 use tidegate_backtest::study::PRODUCT;
@@ -119,10 +120,22 @@ fn no_price_and_no_carbon_buys_a_forbidden_region() {
     }
 }
 
+proptest! {
+    // Few: each is two whole replays.
+    #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #[test]
+    fn e4_compliance_never_pays_and_the_product_keeps_the_rules(seed: u64) {
+        costs_are_ordered_and_rules_kept(seed);
+    }
+}
+
 #[test]
-fn e4_compliance_never_pays_and_the_product_keeps_the_rules() {
-    let mut price = 0.0;
-    for case in (10..14).flat_map(cases) {
+fn compliance_has_a_price() {
+    assert!(study(&cases(10)[1], &shipped(), &[]).price_of_compliance > 0.0);
+}
+
+fn costs_are_ordered_and_rules_kept(seed: u64) {
+    for case in cases(seed) {
         let study = study(&case, &shipped(), &Against::baselines());
         for cell in &study.cells {
             let [lawless, free, best, ruled, own] =
@@ -140,9 +153,7 @@ fn e4_compliance_never_pays_and_the_product_keeps_the_rules() {
                 row.player
             );
         }
-        price += study.price_of_compliance;
     }
-    assert!(price > 0.0);
 }
 
 #[test]
@@ -203,6 +214,8 @@ fn a_fleet_with_shares_and_one_with_single_sites_are_replayed() {
     for (case, cells) in [(case, 8), (single, 5)] {
         let study = study(&case, &shipped(), &Against::baselines());
         let own = &study.rows[0];
+        let greedy = study.rows.iter().find(|row| row.player == "greedy").unwrap();
+        assert_eq!((greedy.flaps_above_with_shares > 0, greedy.flaps_above_optimum > 0), (cells == 8, cells == 5));
         assert_eq!((study.cells.len(), own.total.violations(), study.refused_plans), (cells, 0, 0), "{own:?}");
         assert!(
             own.total.economic_moves > 0 && (1.0..study.rows[1].ratio.mean).contains(&own.ratio.mean),
@@ -251,4 +264,51 @@ fn a_diff_names_what_widens_and_what_comes_of_it() {
     assert_eq!(effect("service-1/eu", "BE"), Some(false));
     assert!(wider.differences.iter().any(|d| d.new == "gcp/be" && d.why.contains("new: ")), "{wider}");
     assert!(wider.differences.iter().all(|d| d.old != "gcp/be" && d.class.contains("/any")), "{wider}");
+}
+
+#[test]
+fn a_list_of_countries_that_is_dropped_widens() {
+    let old = allowing("old", r#"count({input.place.jurisdiction} & {"US", "DE", "NL", "BE", "XA"}) == 1"#);
+    let found = diff(&traces(6, 1), &Options::default(), &old, &allowing("new", "true")).unwrap();
+    assert!(!found.widened.is_empty() && found.widened.iter().all(|p| p.country == "any other country"), "{found}");
+}
+
+#[test]
+fn made_up_classes_give_no_all_clear() {
+    let [old, new, alike] = ["input.service != \"payroll\"", "true", "1 == 1"].map(|when| allowing("p", when));
+    let found = diff(&traces(6, 1), &Options::default(), &old, &new).unwrap();
+    assert!(!found.is_empty() && found.to_string().contains("INCONCLUSIVE"), "{found}");
+    assert_eq!(serde_json::to_value(&found).unwrap()["classes_made_up"], true);
+    let own = Options { fleet: Some((*two_sites(&[]).fleet).clone()), ..Options::default() };
+    assert!(diff(&traces(6, 1), &own, &alike, &new).unwrap().is_empty());
+}
+
+#[test]
+fn a_rival_that_serves_nobody_wins_nothing() {
+    let idle = Against::Policy(Box::new(allowing("none", "false")));
+    let report = backtest(&traces(6, 1), &Options::default(), &shipped(), &[idle]).unwrap();
+    let row = serde_json::to_value(&report.studies[0].rows[1]).unwrap();
+    assert!(row["pareto"] == false && row["ratio"]["mean"].is_null(), "{row}");
+    assert!([report.to_string(), report.html(&[])].iter().all(|text| text.contains("NOT SERVED")));
+}
+
+#[test]
+fn a_report_tells_how_much_was_stale() {
+    let mut case = two_sites(&[(0, 1.0)]);
+    assert!(study(&case, &shipped(), &[]).caveats.is_empty());
+    case.readings[1].fresh_until = case.start + case.time(20);
+    assert!(study(&case, &shipped(), &[]).caveats.iter().any(|note| note.contains("missing for 25.0 %")));
+}
+
+#[test]
+fn another_seed_draws_other_lives() {
+    let traces = traces(1, 5);
+    let first_days = |seed| {
+        let options = Options { sweep: true, seed, ..Options::default() };
+        tidegate_backtest::recipe::spot(&traces, &options, &[1.0])
+            .iter()
+            .map(|make| make().origin.first_day)
+            .collect::<Vec<_>>()
+    };
+    assert_ne!(first_days(1), first_days(2));
 }
