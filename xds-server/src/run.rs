@@ -14,7 +14,7 @@ use tidegate_controller::{Controller, Detected, Effect, Head, Input, Trial, Trie
 use tidegate_domain::{Fleet, Plan};
 use tidegate_driven::Ground;
 use tidegate_gossip::{KeyFile, shell::Running};
-use tidegate_identity::{Identity, Listener, Part, Spoken};
+use tidegate_identity::{Identity, Listener, Spoken};
 use tidegate_peers::{self as peers, Home};
 use tidegate_proto::v1::prober_feed_server::ProberFeedServer;
 use tidegate_translate::hosts::{hosts, known, lost};
@@ -42,9 +42,7 @@ const RESOLVE: Duration = Duration::from_secs(5);
 
 /// Runs until SIGTERM or SIGINT.
 pub(crate) async fn serve(flags: Serve) -> Result<()> {
-    tidegate_identity::refuse_plain_text(&flags.exposed(), flags.insecure_plaintext)?;
-    flags.paging.check(flags.insecure_plaintext)?;
-    let identity = Identity::open(&flags.tls, Part::Server, None)?;
+    let identity = start::identity(&flags)?;
     let config_dir = flags.config.clone().context("--config DIR is missing: the configuration of the fleet")?;
     let tokens = start::tokens(
         flags.tokens.as_deref().context("--tokens FILE is missing: `xds-server token` writes its lines")?,

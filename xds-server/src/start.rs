@@ -12,15 +12,26 @@ use tidegate_backup::layout::{self, Brought};
 use tidegate_config::Loaded;
 use tidegate_controller::Candidate;
 use tidegate_domain::{Fleet, Revision};
+use tidegate_identity::{Identity, Part};
 use tidegate_policy::{Bundle, MaskOutcome};
 use tidegate_record::BackupHead;
 use tidegate_store::{Embedded, Options, Store};
+
+/// This server's certificates; none: it speaks plain text, and may.
+pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
+    tidegate_identity::refuse_plain_text(&flags.exposed(), flags.insecure_plaintext)?;
+    flags.paging.check(flags.insecure_plaintext)?;
+    let identity = Identity::open(&flags.tls, Part::Server, None)?;
+    #[cfg(feature = "etcd")]
+    identity.iter().zip(&flags.store_access.certificate).for_each(|(identity, file)| identity.tell_of_store(file));
+    Ok(identity)
+}
 
 /// Opens the store that the flags name.
 pub(crate) async fn store(flags: &Serve) -> Result<Arc<dyn Store>> {
     let place = flags.store.clone().context("--store is missing: where decisions are recorded")?;
     if let Some(remote) = place.to_str().filter(|p| p.starts_with("etcd://")) {
-        return on_etcd(remote, flags).await.with_context(|| format!("the store {remote} cannot be used"));
+        return on_etcd(remote, flags).await;
     }
     tokio::task::spawn_blocking(move || open(&place)).await?
 }
@@ -30,7 +41,8 @@ async fn on_etcd(place: &str, flags: &Serve) -> Result<Arc<dyn Store>> {
     let mut place: tidegate_store_etcd::Place = place.parse()?;
     place.access = flags.store_access.clone();
     place.access.insecure_plaintext = flags.insecure_plaintext;
-    Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(place).await?))
+    let unusable = format!("the store {place} cannot be used");
+    Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(place).await.context(unusable)?))
 }
 #[cfg(not(feature = "etcd"))]
 async fn on_etcd(_: &str, _: &Serve) -> Result<Arc<dyn Store>> {

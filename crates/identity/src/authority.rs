@@ -286,6 +286,13 @@ impl Authority {
                 Change::Drop => "the old authority is trusted still: next is `tidegate pki rotate --authority drop`",
             }));
         }
+        let stays_old = |(_, seen): &(PathBuf, Certificate)| seen.issuer != self.signs().subject && seen.ends > now;
+        if step == Change::Drop
+            && let Some((file, _)) = self.issued().into_iter().find(stays_old)
+        {
+            let mend = "`tidegate pki rotate --all` renews it; delete it if it is to open nothing any more";
+            return Err(Fault(format!("{} is still of the old authority: {mend}", file.display())));
+        }
         match step {
             Change::Add => {
                 let (key, certificate) = new_authority(&self.domain, now, AUTHORITY_DAYS)?;

@@ -329,3 +329,15 @@ async fn a_change_of_authority_cuts_nobody_off() {
     assert!(shows(&identity, "tidegate_certificate_files_refused 0"), "{}", identity.page());
     assert_eq!(fs::read_to_string(pki.ca()).unwrap().matches("BEGIN CERTIFICATE").count(), 1);
 }
+
+#[test]
+fn no_authority_is_dropped_under_its_certificates_and_the_store_s_is_told_of() {
+    let pki = Pki::new();
+    let identity = Identity::open(&pki.server(), Part::Server, None).unwrap().unwrap();
+    let file = pki.ca().with_file_name("store.pem");
+    pki.authority.issue(&identity.who().unwrap(), &["127.0.0.1".to_owned()], now(), 2, &file).unwrap();
+    identity.tell_of_store(&file);
+    assert!(identity.days_left() <= Some(2) && identity.page().contains("{of=\"store\"}"));
+    let signs = pki.authority.change(Change::Add, now()).unwrap().change(Change::Use, now()).unwrap();
+    assert!(signs.change(Change::Drop, now()).unwrap_err().to_string().contains("still of the old authority"));
+}

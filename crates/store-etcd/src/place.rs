@@ -63,19 +63,21 @@ impl FromStr for Place {
     type Err = PlaceError;
     /// `etcd://HOST:PORT,HOST:PORT/PREFIX`; the prefix may be left out.
     fn from_str(text: &str) -> Result<Self, PlaceError> {
+        // A password is not repeated.
+        let shown = text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, rest)| format!("…@{rest}"));
         let wrong = |what: &str| {
-            PlaceError(format!("`{text}` names no etcd ({what}): write `etcd://HOST:2379,HOST:2379,HOST:2379/PREFIX`"))
+            PlaceError(format!("`{shown}` names no etcd ({what}): write `etcd://HOST:2379,HOST:2379,HOST:2379/PREFIX`"))
         };
         let rest = text.strip_prefix(SCHEME).ok_or_else(|| wrong("it does not begin with `etcd://`"))?;
+        if rest.contains('@') {
+            return Err(wrong("user and password stand in a file of their own"));
+        }
         let (hosts, prefix) = rest.find('/').map_or((rest, PREFIX), |at| rest.split_at(at));
         let members: Vec<String> = hosts.split(',').map(str::to_owned).collect();
         for member in &members {
             let port = member.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
                 return Err(wrong(&format!("`{member}` is no HOST:PORT")));
-            }
-            if member.contains('@') {
-                return Err(wrong("user and password stand in a file of their own"));
             }
         }
         let prefix = prefix.trim_end_matches('/');
@@ -179,7 +181,7 @@ mod tests {
             ("etcd://root:secret@a:2379", "file of their own"),
         ] {
             let error = text.parse::<Place>().unwrap_err().to_string();
-            assert!(error.contains(what) && error.contains("write `etcd://"), "{error}");
+            assert!(error.contains(what) && error.contains("write `etcd://") && !error.contains("secret"), "{error}");
         }
     }
     #[test]
