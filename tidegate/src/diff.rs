@@ -10,6 +10,7 @@ use serde::Serialize;
 use std::path::Path;
 use tidegate_api::{SplitLine, words};
 use tidegate_config::{Change, Loaded, compare, guard};
+use tidegate_domain::Mask;
 use tidegate_kernel::contingencies;
 
 /// For programs.
@@ -44,11 +45,14 @@ struct WeightLine {
     after: Option<SplitLine>,
 }
 
+fn mask(loaded: &Loaded) -> Result<Mask, Failure> {
+    Ok(bundle(loaded)?.mask(&loaded.fleet, None).mask)
+}
+
 /// The shares that stand when all is well, with nothing drained.
 fn steady(loaded: &Loaded) -> Result<Vec<SplitLine>, Failure> {
     let fleet = &loaded.fleet;
-    let mask = bundle(loaded)?.mask(fleet, None).mask;
-    let plan = contingencies(fleet, &mask, &[Vec::new()]).pop().and_then(|c| c.plan);
+    let plan = contingencies(fleet, &mask(loaded)?, &[Vec::new()]).pop().and_then(|c| c.plan);
     Ok(plan.map_or_else(Vec::new, |plan| words::splits(fleet, &plan)))
 }
 
@@ -69,11 +73,12 @@ pub(crate) fn between(old: &Loaded, new: &Loaded) -> Result<Diff, Failure> {
     let change = compare(&old.fleet, &new.fleet);
     let policies = [bundle(old)?, bundle(new)?].map(|b| hex(&b.hash()));
     let same = change.same && policies[0] == policies[1];
+    let lifted = tidegate_policy::lifted((&old.fleet, &mask(old)?), (&new.fleet, &mask(new)?));
     Ok(Diff {
         api_version: tidegate_api::VERSION,
         same,
         revisions: [old, new].map(|l| l.fleet.revision.to_string()),
-        widens: change.widenings.clone(),
+        widens: [change.widenings.clone(), lifted].concat(),
         narrows: change.narrowings.clone(),
         drops: change.dropped_classes.clone(),
         removes: [change.removed_endpoints.clone(), change.removed.clone()].concat(),
@@ -98,8 +103,10 @@ pub(crate) fn print(diff: &Diff) {
             None => out!("  {line}"),
         }
     }
+    for lifted in &diff.widens[diff.change.widenings.len()..] {
+        out!("{}  {lifted}", state("WIDENS"));
+    }
     if diff.policies[0] != diff.policies[1] {
-        // What a policy denies is asked at load: its texts are not compared here, `policy check` lists the denials.
         let short = |hash: &str| hash.get(..12).unwrap_or(hash).to_owned();
         out!("  policy  bundle {} -> {}", short(&diff.policies[0]), short(&diff.policies[1]));
     }

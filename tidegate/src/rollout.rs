@@ -94,6 +94,13 @@ async fn send(
     }
     if !how.yes {
         confirm()?;
+        // The server's own guard is the revision, which a change of the policy alone leaves as it is.
+        if !between(&old, &live(client).await?.1)?.same {
+            return Err(Failure::new(
+                "another configuration was taken meanwhile, nothing was sent",
+                "look at the new difference",
+            ));
+        }
     }
     let begun: RolloutBegun = client.post("/v1/config/rollouts", &wish(false)).await?;
     // It is on its way, whether or not anybody still reads.
@@ -188,6 +195,12 @@ fn earlier<'a>(all: &'a [RolloutLine], wanted: Option<&str>) -> Result<&'a Rollo
     if let Some(wanted) = wanted {
         let named = |r: &&RolloutLine| r.to == wanted || r.id.to_string() == wanted;
         let found = all.iter().rfind(named);
+        if all.iter().filter(named).any(|r| found.is_some_and(|newest| newest.documents != r.documents)) {
+            let ids: Vec<String> = all.iter().filter(named).map(|r| r.id.to_string()).collect();
+            let what =
+                format!("revision {wanted} was sent with different files: name one of the IDs {}", ids.join(", "));
+            return Err(Failure::usage(what, next));
+        }
         return found.ok_or_else(|| Failure::usage(format!("no configuration `{wanted}` was sent"), next));
     }
     let stands = all.iter().find(|r| r.stands);

@@ -233,7 +233,7 @@ fn fleet(status: &Status, seen: &Seen) -> Vec<CheckLine> {
             "the configuration directory is what runs",
             graded(differs.is_some(), "warning"),
             differs.clone().unwrap_or_else(|| "yes".to_owned()),
-            "`tidegate config reload --reason \"...\"` takes the directory, or put back what runs",
+            "if `tidegate config history` shows what runs as the newer, copy its files there; else `tidegate config reload --reason \"...\"`",
         ),
     ]
 }

@@ -95,10 +95,14 @@ impl Controller {
             let lift = "add capacity or a permitted place for these classes, or accept the gap with --accept-gap";
             return Err(Denial { details: gaps, ..Denial::new(DenialKind::Gap, why, lift) });
         }
-        let row = self.row_of(live, &fleet.revision, &sources, asker, (how.changes, edge), now)?;
+        let lifted = tidegate_policy::lifted((&live.fleet, &live.mask), (&fleet, &mask));
+        let widens: Vec<String> = lifted.iter().map(|sentence| format!("WIDENS {sentence}")).collect();
+        let row =
+            self.row_of(live, &fleet.revision, &sources, asker, ([widens.clone(), how.changes].concat(), edge), now)?;
         let turn = Turn { live: Live { fleet, mask, gaps: Arc::new(gaps) }, documents: sources };
         let passed = Passed { turn, row, yes_remove: how.yes_remove, accept_gap: how.accept_gap };
         let (change, mut answer) = self.turning(live, asker, passed.clone(), now);
+        answer.sentences.extend(widens);
         if !passed.row.edge.is_empty() {
             answer.sentences.insert(0, format!("edge {} tries it first", passed.row.edge));
             answer.sentences.extend(warning(&passed.row.edge, &self.untried(&changed, &passed.row.edge, now)));

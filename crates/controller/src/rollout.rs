@@ -14,10 +14,11 @@ use crate::persist;
 use crate::reload::Passed;
 use crate::stages::{self, Word};
 use crate::tried::{self, Aftermath};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::RolloutStage::{Back, Taken, Trying, Watched};
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Revision, Subject};
-use tidegate_kernel::trial::{Fare, worse};
+use tidegate_kernel::trial::{Fare, breaks, worse};
 use tidegate_record::{CommittedPlan, Decision, Event, EventKind, Rollout, encode_rollout};
 
 /// The edge has so long to take it.
@@ -63,8 +64,18 @@ pub(crate) struct OnTrial {
     /// The edge's requests before, and since it has taken it.
     before: Fare,
     since: Fare,
+    /// The same two of each class that it had before.
+    classes: BTreeMap<String, (Fare, Fare)>,
     /// It fared well for long enough.
     passes: bool,
+}
+
+impl OnTrial {
+    fn worse(&self, after: Millis) -> Option<String> {
+        let mut classes = self.classes.iter();
+        let one = || classes.find_map(|(class, (before, since))| Some(format!("{class}: {}", breaks(before, since)?)));
+        worse(&self.before, &self.since, after).or_else(one)
+    }
 }
 
 impl Rollouts {
@@ -98,6 +109,11 @@ impl Rollouts {
             let fare = tried::fare(classes);
             if trial.taken.is_some_and(|taken| taken + fare.over <= at) {
                 trial.since.then(fare);
+                for of in classes {
+                    if let Some((_, since)) = trial.classes.get_mut(&of.class) {
+                        since.then(tried::fare(std::slice::from_ref(of)));
+                    }
+                }
             }
             return true;
         }
@@ -142,6 +158,7 @@ impl Controller {
             taken: None,
             before: Fare::default(),
             since: Fare::default(),
+            classes: BTreeMap::new(),
             passes: false,
         };
         let mut pending = Pending::of_events(self.number());
@@ -155,6 +172,8 @@ impl Controller {
         (self.decision_id, self.last_decision_sequence) = (decision.id, sequence);
         let served = served(&trial.passed.row, Arc::clone(&trial.passed.turn.live.fleet), Arc::clone(&trial.plan));
         (trial.sent, trial.before) = (now.mono, self.window.fare(&served.edge, now.mono));
+        let before = self.live.iter().flat_map(|live| self.window.fares(&live.fleet, &served.edge, now.mono));
+        trial.classes = before.map(|(class, fare)| (class, (fare, Fare::default()))).collect();
         self.rollouts.trial = Some(trial);
         self.out.push(Effect::Try(Some(served)));
         self.out.push(Effect::Tell(told_decision(sequence, now.mono, decision)));
@@ -253,7 +272,7 @@ impl Controller {
         let (word, how) = match taken {
             None if trial.sent + PATIENCE > now.mono => return,
             None => (Word::Silent, format!("no answer for {PATIENCE}")),
-            Some(taken) => match worse(&trial.before, &trial.since, now.mono.since(taken)) {
+            Some(taken) => match trial.worse(now.mono.since(taken)) {
                 None => {
                     trial.passes = taken + watch <= now.mono;
                     return;

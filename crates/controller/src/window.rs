@@ -66,8 +66,7 @@ pub(crate) enum Part<'a> {
 struct Report {
     at: Mono,
     fare: Fare,
-    /// Requests.
-    classes: Vec<(ClassIx, u64)>,
+    classes: Vec<(ClassIx, Fare)>,
     places: Vec<(Site, Row)>,
     endpoints: Vec<((Site, EndpointIx), Row)>,
 }
@@ -207,9 +206,9 @@ impl Window {
         });
         let (places, endpoints) = (sorted::folded(places, Row::add), sorted::folded(single.collect(), Row::add));
         let fare = tried::fare(classes);
-        let issued = |of| tried::fare(std::slice::from_ref(of)).issued;
-        let classes = classes.iter().filter_map(|of| Some((names.class(&of.class)?, issued(of))));
-        let classes = sorted::folded(classes.collect(), |sum: &mut u64, more| *sum = sum.saturating_add(more));
+        let classes =
+            classes.iter().filter_map(|of| Some((names.class(&of.class)?, tried::fare(std::slice::from_ref(of)))));
+        let classes = sorted::folded(classes.collect(), Fare::then);
         let known = self.edges.entry(edge.clone()).or_insert_with(|| Edge { group, reports: VecDeque::new() });
         known.group = group;
         known.reports.push_back(Report { at: now, fare, classes, places, endpoints });
@@ -225,10 +224,18 @@ impl Window {
         sum
     }
 
+    /// The same by the name of each class.
+    pub(crate) fn fares(&self, fleet: &Fleet, edge: &str, now: Mono) -> BTreeMap<String, Fare> {
+        let mut all = BTreeMap::<String, Fare>::new();
+        let each = self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).flat_map(|r| &r.classes);
+        each.for_each(|(class, fare)| all.entry(fleet.class_name(*class)).or_default().then(*fare));
+        all
+    }
+
     /// How many such requests an edge has had within the window.
     pub(crate) fn issued(&self, edge: &str, which: Requests, now: Mono) -> u64 {
         let of = |report: &Report| match which {
-            Requests::Of(class) => sorted::get(&report.classes, &class).copied(),
+            Requests::Of(class) => sorted::get(&report.classes, &class).map(|fare| fare.issued),
             Requests::To(site) => sorted::get(&report.places, &site).map(|row| row.issued),
         };
         self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).filter_map(of).fold(0, u64::saturating_add)

@@ -156,6 +156,21 @@ fn worse_health_is_taken_back_at_once_and_held_against_no_place() {
 }
 
 #[test]
+fn a_small_class_that_fails_is_not_hidden_by_a_large_one() {
+    let (mut w, old) = (settled(), payroll(&[]).fleet.revision);
+    let id = begin(&mut w, &dearer());
+    takes(&mut w, id);
+    w.run(2_000);
+    let mut report = erring(&w.fleet(), 50);
+    let Input::Load(LoadIn::Reported { classes, .. }) = &mut report else { panic!("a report") };
+    let places = vec![PlaceLoad { issued: 1_000_000, errors: 0, ..classes[0].places[0].clone() }];
+    classes.push(ClassLoad { class: "another/large".to_owned(), places, ..classes[0].clone() });
+    w.feed(vec![report]);
+    w.run(100);
+    is_back(&mut w, old, "payroll/eu: ");
+}
+
+#[test]
 fn an_outage_never_waits_for_a_trial() {
     let killed = |trial: bool| {
         let mut w = settled();

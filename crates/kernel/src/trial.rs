@@ -56,6 +56,12 @@ pub fn worse(before: &Fare, now: &Fare, since: Millis) -> Option<String> {
         .then(|| format!("{} requests were passed on where {expected} were to be expected", now.issued))
 }
 
+/// The same for one class, however small beside the others. Among many one is always a little worse, or idle: a quarter must fail.
+#[must_use]
+pub fn breaks(before: &Fare, now: &Fare) -> Option<String> {
+    worse(before, now, Millis(0)).filter(|_| now.failed.saturating_mul(4) >= now.issued)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

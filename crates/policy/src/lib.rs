@@ -8,6 +8,7 @@
 
 mod ask;
 mod bundle;
+mod lifted;
 mod mask;
 mod purity;
 mod recursion;
@@ -17,5 +18,6 @@ mod tests;
 
 pub use ask::question;
 pub use bundle::{Bundle, EVALUATION_MAX_MS, PolicyError, SIZE_MAX_BYTES};
+pub use lifted::lifted;
 pub use mask::{DecisionLogEntry, EvaluationFault, MaskOutcome, Origin};
 pub use rego_tests::{TestOutcome, run_tests};

@@ -83,6 +83,13 @@ fn a_diff_names_what_widens_and_the_policy() {
     assert_eq!(code(&out), 3);
     let line = stdout(&out);
     assert!(line.starts_with("  policy  bundle ") && line.contains(" -> ") && line.lines().count() == 1, "{line}");
+
+    let rego = [("policy/residency.rego", "permitted if input.permitted.anywhere", "")];
+    let strict = fleet(home.path(), "strict", &rego);
+    let widens = |from, to| {
+        stdout(&run(&["config", "diff", shown(from), shown(to)])).contains("WIDENS  payroll/open: the policy")
+    };
+    assert_eq!([widens(&strict, &old), widens(&old, &strict)], [true, false]);
 }
 
 #[test]

@@ -1,0 +1,21 @@
+//! What one policy denied and the next allows.
+
+use std::collections::BTreeSet;
+use tidegate_domain::{Fleet, Jurisdiction, Mask, MoveKind};
+
+/// A sentence for each denial that ends. What the configuration itself newly permits is not among them: that is told with it.
+#[must_use]
+pub fn lifted(old: (&Fleet, &Mask), new: (&Fleet, &Mask)) -> Vec<String> {
+    let (denied, allowed) = (answered(old, false), answered(new, true));
+    let sentence =
+        |(class, to, kind): &(_, _, MoveKind)| format!("{class}: the policy now allows {} moves to {to}", kind.word());
+    denied.intersection(&allowed).map(sentence).collect()
+}
+
+fn answered((fleet, mask): (&Fleet, &Mask), allow: bool) -> BTreeSet<(String, Jurisdiction, MoveKind)> {
+    let such = mask
+        .answers
+        .iter()
+        .filter(|((class, to, _), a)| a.allow == allow && fleet.classes[class.at()].permitted.holds(*to));
+    such.map(|((class, to, kind), _)| (fleet.class_name(*class), *to, *kind)).collect()
+}
