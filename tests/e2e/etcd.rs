@@ -84,7 +84,7 @@ async fn is_left(stand: &Stand) -> Result<()> {
     Ok(())
 }
 
-/// As docs/runbooks/store-full.md makes room, and as members do that come back without their data.
+/// As docs/runbooks/store-full.md makes room where there is no database, and as members do that come back without their data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_etcd_that_is_emptied_under_its_servers_is_filled_with_what_stood() -> Result<()> {
     let Some(remote) = Remote::beside(None).await? else { return Ok(()) };
