@@ -287,8 +287,11 @@ impl World {
     pub(crate) fn offer_all(&mut self, server: usize, offer: Offer) {
         self.servers[server].shell.published = Some(offer);
         for edge in 0..self.subscribers.len() {
-            let of = &self.subscribers[edge];
+            let of = &mut self.subscribers[edge];
             if of.life.is_some() && of.server() == server && !of.silent {
+                if of.doubted.is_some() && !std::mem::replace(&mut of.differs, true) {
+                    self.reach(Limits::default().doubt_ms * MILLI, edge, News::Unvouched);
+                }
                 self.offer(edge);
             }
         }

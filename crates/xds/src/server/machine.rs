@@ -188,6 +188,11 @@ impl StreamMachine {
         Ok(self.take_answer(type_url, request))
     }
 
+    /// The number of the publication that it serves.
+    pub(crate) fn seq(&self) -> u64 {
+        self.published.seq
+    }
+
     /// Whether the client says that it holds something that is not published so.
     pub(crate) fn differs(&self, request: &DeltaDiscoveryRequest) -> bool {
         let Some(type_url) = TypeUrl::parse(&request.type_url) else { return false };

@@ -46,11 +46,17 @@ impl Drop for Slot {
 enum Doubt {
     /// It came with nothing.
     Fresh,
-    /// It is told nothing. One that holds the same as is published has no cause to go elsewhere, and waits without an end.
+    /// It is told nothing. One that holds the same as is published has no cause to go elsewhere, and has no deadline.
     Waits {
         until_ms: Option<u64>,
     },
     Settled,
+}
+
+impl Doubt {
+    fn from_now(shared: &Shared) -> Self {
+        Self::Waits { until_ms: Some(shared.now_ms().saturating_add(shared.config.limits.doubt_ms)) }
+    }
 }
 
 pub(crate) struct Session {
@@ -93,7 +99,7 @@ impl Session {
         if self.doubt == (Doubt::Waits { until_ms: None })
             && (admitted.machine.differs(request) || self.guards_itself())
         {
-            self.doubt = Doubt::Waits { until_ms: Some(now_ms.saturating_add(self.shared.config.limits.doubt_ms)) };
+            self.doubt = Doubt::from_now(&self.shared);
         }
         Ok(())
     }
@@ -132,6 +138,10 @@ impl Session {
         match (&mut self.admitted, self.shared.current.load_full()) {
             (Some(admitted), Some(published)) => {
                 let served = published.snapshot.served(&admitted.book.node.id, &admitted.variant);
+                if self.doubt == (Doubt::Waits { until_ms: None }) && admitted.machine.seq() != published.seq {
+                    // There is news that it cannot be told here.
+                    self.doubt = Doubt::from_now(&self.shared);
+                }
                 admitted.machine.on_published(&published, served)?;
                 admitted.book.serve(served);
                 if self.doubt != Doubt::Fresh && vouched.is_some_and(|vouched| vouched.tag <= published.tag) {

@@ -198,21 +198,25 @@ async fn who_holds_anything_is_told_nothing_until_the_server_knows_itself_curren
         config.node.features = features.iter().map(|&feature| feature.to_owned()).collect();
         AdsClient::spawn(config).unwrap()
     };
-    let vouch = async || {
-        one.engine.doubted().await;
-        one.engine.vouch(Vouched { streams: one.engine.streams(), tag: 3 });
+    let engine = one.engine.clone();
+    tokio::spawn(async move {
+        loop {
+            engine.doubted().await;
+            engine.vouch(Vouched { streams: engine.streams(), tag: 3 });
+        }
+    });
+    let is_sent_on = async |events: &mut mpsc::Receiver<ClientEvent>| {
+        assert!(matches!(next(events).await, ClientEvent::Connected { .. }));
+        let said = next(events).await;
+        assert!(matches!(&said, ClientEvent::Disconnected { reason, .. } if reason.contains("older")), "{said:?}");
     };
     let (_client, mut careful, _task) = holding("own", &[tidegate_xds::REFUSES_OLDER]);
     assert_eq!(update(&mut careful).await.tag, Some(1), "who compares generations is served without a store");
     let (_client, mut same, _task) = holding("old", &[]);
     let (_client, mut other, _task) = holding("new", &[]);
-    until("all have come", || one.engine.connected() == 3).await;
-    assert!(matches!(next(&mut other).await, ClientEvent::Connected { .. }));
-    vouch().await;
-    one.engine.publish(snapshot(&[(Cds, "a", "between")]), 2).unwrap();
-    let sent_on = next(&mut other).await;
-    assert!(matches!(&sent_on, ClientEvent::Disconnected { reason, .. } if reason.contains("older")), "{sent_on:?}");
-    vouch().await;
+    is_sent_on(&mut other).await;
+    one.engine.publish(snapshot(&[(Cds, "a", "between")]), 1).unwrap();
+    is_sent_on(&mut same).await;
     one.engine.publish(snapshot(&[(Cds, "a", "newest")]), 3).unwrap();
     for events in [&mut same, &mut other] {
         assert_eq!(added(&update(events).await), [("a", &b"newest"[..])]);
