@@ -51,7 +51,7 @@ fn text((desk, gate, identity): &Shared) -> prometheus::Result<String> {
         "Members whose word this primary needs while the store is away.",
         agent.counts.len().into(),
     )?;
-    gauge("sessions", "Sessions that are open at the gate.", gate.sessions() as u64)?;
+    gauge("sessions", "Sessions of writers and readers at the gate.", gate.sessions() as u64)?;
     let counts = gate.counts();
     counter("sessions_total", "Sessions that were let in.", &counts.admitted)?;
     counter("refused_total", "Connections that the gate refused.", &counts.refused)?;

@@ -142,7 +142,7 @@ impl Driver {
         let unanswered = self.unanswered.get(&member).copied().unwrap_or_default();
         let without = self.answer(member).filter(|answer| !answer.leased);
         let unleased = without.map_or(Millis(0), |a| a.asked.since(self.awake.max(renewed.unwrap_or_default())));
-        // The old primary holds every write. While its agent answers, a place that looks bad only puts it behind the others.
+        // The old primary holds every write. While its agent answers, a place that looks bad only puts it behind those who lose none.
         // So does having been lost, where standbys hold every write too: what made its commits hang may well come back.
         let lost = record.heir.is_none() && record.sync.quorum > 0;
         let place =

@@ -234,7 +234,8 @@ fn muster(q: &Question) -> Roster {
 
 /// Its agent answers, and its PostgreSQL runs. A driver that has just taken over has seen no silence yet, and believes the record until it hears better.
 fn is_here(q: &Question, m: &MemberFacts) -> bool {
-    m.silent < q.limits.silence && !m.destroyed && (m.answer.is_some() || !q.record.roster.leaving.has(m.id))
+    let runs = m.answer.is_some_and(|answer| answer.runs != Runs::Nothing);
+    m.silent < q.limits.silence && !m.destroyed && (runs || !q.record.roster.leaving.has(m.id))
 }
 
 /// The record after `event`.

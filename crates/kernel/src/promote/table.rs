@@ -66,7 +66,7 @@ pub enum Cue {
     Leased,
     /// Every proxy leads writers to the new primary.
     Routed,
-    /// Every member that answers follows the primary.
+    /// Every member that runs follows the primary.
     Whole,
     /// A member answers that the primary does not count.
     Returned,
@@ -122,7 +122,7 @@ pub const TABLE: &[Row] = &[
     row(Stage::Routing, Cue::Mustered, Stage::Routing, MUSTERED),
     row(Stage::Routing, Cue::Lost, Stage::Fencing, LOST),
     row(Stage::Routing, Cue::Asked, Stage::Fencing, ASKED),
-    row(Stage::Rebuilding, Cue::Whole, Stage::Steady, "every member that answers follows the primary"),
+    row(Stage::Rebuilding, Cue::Whole, Stage::Steady, "every member that runs follows the primary"),
     row(Stage::Rebuilding, Cue::Mustered, Stage::Rebuilding, MUSTERED),
     row(Stage::Rebuilding, Cue::Lost, Stage::Fencing, LOST),
     row(Stage::Rebuilding, Cue::Asked, Stage::Fencing, ASKED),
