@@ -327,3 +327,40 @@ fn a_notice_ends_by_a_withdrawal_and_not_by_an_older_one() {
         assert_eq!(desk.plans.last().unwrap().endpoints_out.len() as u64, out);
     }
 }
+
+/// Plays a spike at AWS up to the first step of its move.
+fn in_mid_ramp(fleet: Fleet, spot: [u64; 4]) -> Desk {
+    let mut desk = after(fleet, CALM, 40);
+    desk.spot = spot;
+    for _ in 0..2_000 {
+        desk.leap(60);
+        if !desk.moves().is_empty() {
+            break;
+        }
+    }
+    assert_eq!(desk.shares(0), [66, 34, 0, 0]);
+    desk
+}
+
+#[test]
+fn a_ramp_to_one_site_that_loses_its_ruling_neither_returns_nor_turns() {
+    for (then, ends) in [([100, 100, 300, 10], [0, 100, 0, 0]), ([300, 290, 10, 10], [66, 34, 0, 0])] {
+        let mut fleet = fleet(1);
+        money(&mut fleet).workloads[0].one_site = true;
+        let mut desk = in_mid_ramp(fleet, [300, 100, 300, 10]);
+        desk.spot = then;
+        desk.reload();
+        desk.minutes(10);
+        assert_eq!(desk.shares(0), ends, "{then:?}");
+    }
+}
+
+#[test]
+fn what_a_ramp_has_still_to_pay_is_not_granted_to_a_sibling() {
+    let mut fleet = fleet(1);
+    fleet.classes.push(Class { name: name("other"), ..fleet.classes[0].clone() });
+    fleet.services[0].classes.push(ClassIx(1));
+    money(&mut fleet).workloads.push(Workload::plain(ClassIx(1), rps(100)));
+    money(&mut fleet).budgets.push(Budget { service: ServiceIx(0), moves: Some(cents(300)), total: None });
+    assert_eq!(after(fleet, SPIKE, 400).moves().len(), 1, "two moves of $2 do not fit into $3");
+}

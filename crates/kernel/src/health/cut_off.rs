@@ -119,7 +119,6 @@ fn contradicted(
     })
 }
 
-/// How many endpoints stand in the region of `m`.
 /// By region: its endpoints.
 fn sizes(fleet: &Fleet) -> Vec<usize> {
     let mut sizes = vec![0; fleet.regions.len()];

@@ -414,9 +414,12 @@ impl Session<'_> {
         let fleet = self.fleet;
         let mut own = vec![Census::default(); fleet.regions.len()];
         let mut for_provider = own.clone();
-        // A machine that was given notice says nothing of its place when it goes.
-        for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| !self.view.weighed.is_evicted((*i).into())) {
+        for (i, e) in fleet.endpoints.iter().enumerate() {
             let (a, b) = counts(i);
+            // A machine that was given notice says nothing of its place when it goes.
+            if (a, b) != (Health::Healthy, Health::Healthy) && self.view.weighed.is_evicted(i.into()) {
+                continue;
+            }
             own[e.region.at()].add(e.service, a);
             for_provider[e.region.at()].add(e.service, b);
         }

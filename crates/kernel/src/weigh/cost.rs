@@ -43,13 +43,14 @@ impl Costing<'_> {
         terms[Term::Replication] = terms[Term::Compute].share(w.replication_cpu);
         terms[Term::Carbon] = self.machines(self.economics.carbon_price.part(price.carbon, TONNE));
         let Some(tariff) = self.tariff(region) else { return terms };
-        let bytes = |each: u64| self.demand.0.saturating_mul(each).saturating_mul(36) / 10;
-        terms[Term::Egress] = tiered(tariff, bytes(w.response_bytes).saturating_mul(MONTH)).part(1, MONTH);
+        let bytes = |load: MilliRps, each: u64| load.0.saturating_mul(each).saturating_mul(36) / 10;
+        terms[Term::Egress] =
+            self.own(tiered(tariff, bytes(self.whole, w.response_bytes).saturating_mul(MONTH))).part(1, MONTH);
         terms[Term::Dns] = self.per_million(tariff.dns_per_million.share(w.dns_share));
         terms[Term::Snapshots] = self.own(tariff.snapshot_per_gb.part(w.volume, GB * MONTH));
         let gateway = tariff.nat_hourly.part(u64::from(w.behind_nat || w.nat_bytes > 0), 1);
         let addresses = tariff.address_hourly.part(u64::from(w.addresses), 1);
-        terms[Term::Nat] = tariff.nat_per_gb.part(bytes(w.nat_bytes), GB) + self.own(gateway + addresses);
+        terms[Term::Nat] = tariff.nat_per_gb.part(bytes(self.demand, w.nat_bytes), GB) + self.own(gateway + addresses);
         for replica in &w.replicas {
             let (egress, nat) = self.sent(region, *replica, w.replication_bytes.saturating_mul(MONTH));
             terms[Term::Replication] += egress.part(1, MONTH);

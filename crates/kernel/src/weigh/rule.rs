@@ -127,11 +127,13 @@ impl Round<'_> {
         let judged = self.others(at).map(|to| {
             let (mut choice, rank) = self.judge(account, to, ahead[at] - ahead[to]);
             let pays = choice.stay.is_none();
+            let left = || returns(&account.trail, &layouts[at].weights, &layouts[to].weights, self.now);
             if pays && spent {
-                let left = returns(&account.trail, &layouts[at].weights, &layouts[to].weights, self.now);
-                choice.stay = left.map(Stay::ReturnBudget);
+                choice.stay = left().map(Stay::ReturnBudget);
             }
-            ((choice.stay.is_some(), !pays, choice.stay == Some(Stay::Best), Reverse(rank)), choice)
+            // A ramp to one site that has lost its ruling is astray too: it goes on, though the way back is shorter.
+            let back = self.astray && left().is_some();
+            ((choice.stay.is_some(), !pays, choice.stay == Some(Stay::Best), back, Reverse(rank)), choice)
         });
         let mut choice = judged.min_by_key(|(key, _)| *key)?.1;
         (choice.evidence.saving, choice.evidence.horizon) = self.saving(at, choice.to);

@@ -3,7 +3,7 @@
 use super::account::Arrival;
 use super::feasible::{Bar, Feasible, Proposal, Subject};
 use super::forecast::{self, Outlook, SCALE};
-use super::moves::{Moves, gains, share};
+use super::moves::{Moves, gains, one_way, returns, share};
 use super::rule::{Choice, HEAD_START, Round, Task};
 use super::{Costing, Scales, Weighing, account, weights};
 use crate::failback::is_displaced;
@@ -76,6 +76,10 @@ pub(super) fn run(scales: &mut Scales, books: &mut Books, proposals: &[Proposal]
         places.push(at);
     }
     let mut promised = books.spent.clone();
+    for (subject, running) in subjects.iter().filter_map(|s| Some((s, tick.under_way(scales, s)?))) {
+        promised[g.service_of(subject.splits[0]).at()].moves +=
+            one_way(&subject.costing, &subject.standing, &running.goal);
+    }
     for (subject, at) in subjects.iter().zip(places) {
         let service = g.service_of(subject.splits[0]).at();
         let ruling = tick.rule(scales, subject, &mut books.accounts[at], &mut promised[service]);
@@ -109,6 +113,14 @@ impl Tick<'_> {
     /// The last ruling while its ramp runs: a ramp is one move. One that was held for long is judged anew.
     fn under_way<'a>(&self, scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
         ruled(scales, subject).filter(|_| subject.splits.iter().any(|s| is_stepping(scales.g, *s, self.length)))
+    }
+
+    /// Whether going `to` takes up a ramp that has lost its ruling. To turn back, or elsewhere, is a move of its own.
+    fn resumes(&self, scales: &Scales, subject: &Subject, account: &Account, to: usize) -> bool {
+        let (from, to) = (&subject.standing, &account.layouts[to].weights);
+        is_passing(scales, subject)
+            && to.iter().all(|w| share(from, w.region) > Bps::ZERO)
+            && returns(&account.trail, from, to, self.now).is_none()
     }
 
     /// Books what has moved since the last tick; returns its cost.
@@ -164,7 +176,8 @@ impl Tick<'_> {
         if let Some(running) = self.under_way(scales, subject).filter(|r| feasible.admits(&r.goal, margin)) {
             ruling = running.clone();
         } else if let Some(Choice { to, evidence, stay }) = round.choose(account) {
-            let stay = stay.or_else(|| refusal(scales, subject, spent, evidence.cost));
+            let resumed = || self.resumes(scales, subject, account, to);
+            let stay = stay.or_else(|| refusal(scales, subject, spent, evidence.cost, resumed()));
             match stay {
                 None => {
                     (bound, account.rebate, spent.moves) = (false, less(account.at, to), spent.moves + evidence.cost)
@@ -242,10 +255,10 @@ fn rates(scales: &Scales, subject: &Subject, feasible: &Feasible) -> Vec<Rate> {
 }
 
 /// What refuses a move that pays.
-fn refusal(scales: &Scales, subject: &Subject, spent: &Spent, cost: PicoDollars) -> Option<Stay> {
+fn refusal(scales: &Scales, subject: &Subject, spent: &Spent, cost: PicoDollars, resumed: bool) -> Option<Stay> {
     let (g, first) = (scales.g, subject.splits[0]);
     let stood = g.q.state.moved.get(subject.of.0.at()).copied().flatten().map(|at| g.q.now.since(at));
-    if let Some(stood) = stood.filter(|stood| *stood < g.q.fleet.rules.min_residency && !is_passing(scales, subject)) {
+    if let Some(stood) = stood.filter(|stood| *stood < g.q.fleet.rules.min_residency && !resumed) {
         return Some(Stay::Residency(stood));
     }
     let busy = |s: &usize| {
