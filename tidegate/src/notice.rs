@@ -8,7 +8,7 @@ use crate::ui::out;
 use clap::{Subcommand, ValueEnum};
 use futures::future::{join_all, try_join_all};
 use std::time::Duration;
-use tidegate_api::{Done, NoticeRequest, VERSION};
+use tidegate_api::{Done, NoticeRequest, Status, VERSION};
 use tidegate_signals::{Feed, Feeds, Kind};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -89,7 +89,22 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
         }
     }
     show(global.output, &all, |all| all.sentences.iter().for_each(|said| out!("{said}")))?;
+    if code == 0 {
+        all_were_told(global).await?;
+    }
     Ok(code)
+}
+
+/// A notice that only a follower has moves nothing, and one that a follower keeps comes back when that takes over.
+async fn all_were_told(global: &Global) -> Result<(), Failure> {
+    // A machine's token reads nothing.
+    let Ok(status) = Client::new(global)?.get::<Status>("/v1/status").await else { return Ok(()) };
+    let alive: Vec<&str> = status.servers.iter().filter(|s| s.state == "alive").map(|s| s.api.as_str()).collect();
+    if alive.len() <= global.server.len() {
+        return Ok(());
+    }
+    let what = format!("{} of {} servers were told, and they do not tell each other", global.server.len(), alive.len());
+    Err(Failure::new(what, format!("say it again with --server {}", alive.join(","))))
 }
 
 async fn keep_watch(

@@ -5,7 +5,7 @@
 use crate::orders::Handle;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_api::{DatabaseOrder, DatabaseRequest};
+use tidegate_api::{ApiError, Code, DatabaseOrder, DatabaseRequest};
 use tidegate_config::Database;
 use tidegate_controller::{Input, Model};
 use tidegate_domain::{ClassIx, Millis, Mono, RegionName};
@@ -39,7 +39,7 @@ pub(crate) fn apart(database: &Database, picture: &Picture, model: &Model) -> Op
 }
 
 /// Runs for as long as this server drives.
-pub(crate) async fn follow(handle: Handle, inputs: mpsc::Sender<Input>, model: impl Fn() -> Option<Arc<Model>>) {
+pub(crate) async fn follow(handle: Handle, inputs: mpsc::Sender<Input>, newest: impl Fn() -> Option<Arc<Model>>) {
     let (mut seen, mut refusal) = (None, String::new());
     let tell = |finding: &str, evidence: String| {
         inputs.send(Input::Found {
@@ -48,22 +48,31 @@ pub(crate) async fn follow(handle: Handle, inputs: mpsc::Sender<Input>, model: i
             evidence,
         })
     };
+    let stamp = || handle.picture.borrow().record.as_ref().map(|record| record.stamp);
     loop {
         tokio::time::sleep(EVERY).await;
-        let Some(model) = model() else { continue };
+        let Some(model) = newest() else { continue };
         let Some((site, Some(moved))) = site(&handle.database, &model) else { continue };
-        let stamp = handle.picture.borrow().record.as_ref().map(|record| record.stamp);
         if seen.is_none_or(|(at, _)| at != moved) {
-            (seen, refusal) = (Some((moved, stamp)), String::new());
+            (seen, refusal) = (Some((moved, stamp())), String::new());
         }
         // A new epoch since the move is this switchover, or somebody else's word.
-        if seen != Some((moved, stamp)) || model.cycled.since(moved) > PATIENCE || !model.may_move_for_money() {
+        let due = || seen == Some((moved, stamp())) && newest().is_some_and(|now| now.may_move_for_money());
+        if !due() || model.cycled.since(moved) > PATIENCE {
             continue;
         }
         let reason = format!("an economic move took its class to {site}");
         let order = DatabaseOrder::Switchover { to: site.to_string() };
         let request = DatabaseRequest { order, reason: reason.clone(), dry_run: false };
-        if let Err(why) = handle.order(&request, async { Ok(tell("following", reason.clone()).await.is_ok()) }).await
+        // Asked again at the last moment: the checkpoint before it may take long.
+        let still = async {
+            if !due() {
+                let why = "the primary was moved, or automation was held, meanwhile";
+                return Err(ApiError::new(Code::BadRequest, why, "a person decides").into());
+            }
+            Ok(tell("following", reason.clone()).await.is_ok())
+        };
+        if let Err(why) = handle.order(&request, still).await
             && std::mem::replace(&mut refusal, why.code.clone()) != why.code
             && tell("staying", format!("{reason}, but {}; {}", why.message, why.lift)).await.is_err()
         {

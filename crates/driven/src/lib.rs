@@ -196,7 +196,7 @@ struct Driving {
 ///
 /// # Errors
 /// Everything that is wrong with the files; and a store that no agent reaches, or that does not answer.
-pub fn drive<M: Fn() -> Option<Arc<Model>> + Clone + Send + 'static>(
+pub fn drive<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static>(
     dir: Option<&Path>,
     ground: Ground,
     shown: Arc<Databases>,
@@ -255,7 +255,7 @@ fn begin(
     all: &[Driven],
     databases: &Databases,
     model: &Model,
-    newest: &(impl Fn() -> Option<Arc<Model>> + Clone + Send + 'static),
+    newest: &(impl Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static),
 ) -> Driving {
     let (mut drivers, mut tell, mut shown) = (JoinSet::new(), Vec::new(), Vec::new());
     for Driven { database, agents } in all {

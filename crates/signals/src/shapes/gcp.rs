@@ -105,7 +105,9 @@ fn machine(skus: &[Sku], subject: &Subject, usage: &str) -> Result<Option<i128>,
             .try_fold(None, |most: Option<i128>, sku| sku.price(unit).map(|price| most.max(Some(price))))
     };
     let [cores, gib] = subject.size.map(i128::from);
-    match (rate(" Core running in ", "h")?, rate(" Ram running in ", "GiBy.h")?) {
+    // Some series say GB of the same memory.
+    let ram = rate(" Ram running in ", "GiBy.h").or_else(|why| rate(" Ram running in ", "GBy.h").map_err(|_| why))?;
+    match (rate(" Core running in ", "h")?, ram) {
         (None, None) => Ok(None),
         // One part at $0 must not hide in a sum that looks like a bargain.
         (Some(core), Some(ram)) if core <= 0 || ram <= 0 => Ok(Some(0)),
