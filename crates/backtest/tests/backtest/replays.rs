@@ -121,7 +121,7 @@ fn no_price_and_no_carbon_buys_a_forbidden_region() {
 }
 
 proptest! {
-    // Few: each is two whole replays.
+    // Few: each is three whole replays.
     #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 0, ..ProptestConfig::default() })]
     #[test]
     fn e4_compliance_never_pays_and_the_product_keeps_the_rules(seed: u64) {
@@ -135,7 +135,11 @@ fn compliance_has_a_price() {
 }
 
 fn costs_are_ordered_and_rules_kept(seed: u64) {
-    for case in cases(seed) {
+    let [spot, world] = cases(seed);
+    // Without a volume to send, a move costs the same both ways: only then is the kernel's optimum this one.
+    let even =
+        edited(&world, |fleet| fleet.economics.iter_mut().flat_map(|e| &mut e.workloads).for_each(|w| w.volume = 0));
+    for (case, symmetric) in [(spot, true), (even, true), (world, false)] {
         let study = study(&case, &shipped(), &Against::baselines());
         for cell in &study.cells {
             let [lawless, free, best, ruled, own] =
@@ -146,12 +150,8 @@ fn costs_are_ordered_and_rules_kept(seed: u64) {
         for row in
             study.rows.iter().filter(|row| [PRODUCT, "rent-or-buy", "work-function"].contains(&row.player.as_str()))
         {
-            assert_eq!(
-                (row.total.violations(), row.flaps_above_optimum, study.refused_plans),
-                (0, 0, 0),
-                "{}",
-                row.player
-            );
+            assert_eq!((row.total.violations(), study.refused_plans), (0, 0), "{}", row.player);
+            assert!(row.flaps_above_optimum == 0 || (row.player == PRODUCT && !symmetric), "{row:?}");
         }
     }
 }
