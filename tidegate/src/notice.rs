@@ -8,7 +8,7 @@ use crate::ui::out;
 use clap::{Subcommand, ValueEnum};
 use futures::future::{join_all, try_join_all};
 use std::time::Duration;
-use tidegate_api::{Done, NoticeRequest, Status, VERSION};
+use tidegate_api::{Done, Members, NoticeRequest, VERSION};
 use tidegate_signals::{Feed, Feeds, Kind};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -98,8 +98,8 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
 /// A notice that only a follower has moves nothing, and one that a follower keeps comes back when that takes over.
 async fn all_were_told(global: &Global) -> Result<(), Failure> {
     // A machine's token reads nothing.
-    let Ok(status) = Client::new(global)?.get::<Status>("/v1/status").await else { return Ok(()) };
-    let alive: Vec<&str> = status.servers.iter().filter(|s| s.state == "alive").map(|s| s.api.as_str()).collect();
+    let Ok(all) = Client::new(global)?.get::<Members>("/v1/members").await else { return Ok(()) };
+    let alive: Vec<&str> = all.servers.iter().filter(|s| s.state == "alive").map(|s| s.api.as_str()).collect();
     if alive.len() <= global.server.len() {
         return Ok(());
     }

@@ -195,8 +195,8 @@ fn a_restore_brings_back_what_a_drain_took() {
 }
 
 /// The first third has just left AWS.
-fn in_mid_ramp() -> Desk {
-    let mut desk = after(fleet(1), SPIKE, 60);
+fn in_mid_ramp(fleet: Fleet) -> Desk {
+    let mut desk = after(fleet, SPIKE, 60);
     while desk.steps.is_empty() && desk.second < 10_000 {
         desk.minutes(1);
     }
@@ -206,7 +206,7 @@ fn in_mid_ramp() -> Desk {
 
 #[test]
 fn a_ramp_outlives_a_reload() {
-    let mut desk = in_mid_ramp();
+    let mut desk = in_mid_ramp(fleet(1));
     desk.reload();
     desk.minutes(4);
     assert_eq!((desk.shares(0), desk.moves().len(), desk.totals().moving), ([0, 100, 0, 0], 1, cents(200)));
@@ -214,7 +214,7 @@ fn a_ramp_outlives_a_reload() {
 
 #[test]
 fn a_ramp_that_was_held_does_not_go_on_by_old_evidence() {
-    let mut desk = in_mid_ramp();
+    let mut desk = in_mid_ramp(fleet(1));
     desk.ask(Ask::Ramp(RampAsk::Pause));
     desk.leap(1);
     desk.spot = [100, 300, 300, 10];
@@ -231,7 +231,7 @@ fn a_feed_that_falters_for_minutes_costs_minutes_and_not_all_regret() {
     desk.minutes(8);
     desk.spot[1] = 100;
     desk.minutes(60);
-    assert_eq!(desk.moves(), [in_mid_ramp().moves()[0] + 4]);
+    assert_eq!(desk.moves(), [in_mid_ramp(fleet(1)).moves()[0] + 4]);
 }
 
 #[test]
@@ -328,26 +328,12 @@ fn a_notice_ends_by_a_withdrawal_and_not_by_an_older_one() {
     }
 }
 
-/// Plays a spike at AWS up to the first step of its move.
-fn in_mid_ramp(fleet: Fleet, spot: [u64; 4]) -> Desk {
-    let mut desk = after(fleet, CALM, 40);
-    desk.spot = spot;
-    for _ in 0..2_000 {
-        desk.leap(60);
-        if !desk.moves().is_empty() {
-            break;
-        }
-    }
-    assert_eq!(desk.shares(0), [66, 34, 0, 0]);
-    desk
-}
-
 #[test]
 fn a_ramp_to_one_site_that_loses_its_ruling_neither_returns_nor_turns() {
     for (then, ends) in [([100, 100, 300, 10], [0, 100, 0, 0]), ([300, 290, 10, 10], [66, 34, 0, 0])] {
         let mut fleet = fleet(1);
         money(&mut fleet).workloads[0].one_site = true;
-        let mut desk = in_mid_ramp(fleet, [300, 100, 300, 10]);
+        let mut desk = in_mid_ramp(fleet);
         desk.spot = then;
         desk.reload();
         desk.minutes(10);
