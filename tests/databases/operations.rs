@@ -112,7 +112,9 @@ async fn a_primary_follows_its_class_to_where_it_is_cheap_and_stays_where_a_pers
         });
         let fleet = t.cell.ground.folder().join("fleet");
         std::fs::write(fleet.join("prices.yaml"), text.concat())?;
-        t.cell.tidegate(&["config", "apply", &fleet.to_string_lossy(), "--at-once", "--reason", "prices"]).await?;
+        t.cell
+            .tidegate(&["config", "apply", &fleet.to_string_lossy(), "--at-once", "--yes", "--reason", "prices"])
+            .await?;
         t.cell.wait_for("the primary follows", |line| line.primary.as_deref() == Some("pg-c")).await?;
         t.recover("an economic move").await?;
         t.cell.tidegate(&["switchover", DATABASE, "--to", "pg-b", "--reason", "maintenance"]).await?;

@@ -8,7 +8,7 @@ use tidegate_api::{AccountLine, CostReport, WhatIf};
 use tidegate_domain::{Millis, PicoDollars, Signal};
 use tidegate_e2e::process::{Process, program};
 use tidegate_e2e::stand::PATIENCE;
-use tidegate_e2e::{Stand, until};
+use tidegate_e2e::{Remote, Stand, until};
 use tidegate_signals::{Kind, fake::FakeFeeds};
 
 /// A hundred machines, 60 of them in `one/a` at first. Moving 20 costs $2.
@@ -40,6 +40,13 @@ async fn restart(stand: &mut Stand) -> Result<()> {
     stand.whole().await
 }
 
+fn price(stand: &Stand, prices: [(&str, &str, &str); 5]) -> Result<()> {
+    let document =
+        |(kind, name, spec)| format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {{ {spec} }}\n");
+    fs::write(stand.file("fleet/prices.yaml"), prices.map(document).concat())?;
+    stand.tidegate(&["config", "reload", "--reason", "prices"]).map(drop)
+}
+
 fn account(stand: &Stand) -> Result<AccountLine> {
     let mut report: CostReport = serde_json::from_str(&stand.tidegate(&["cost", "report", "-o", "json"])?)?;
     report.accounts.pop().context("no account")
@@ -60,10 +67,7 @@ async fn a_price_moves_traffic_once_it_pays_and_a_notice_at_once() -> Result<()>
     fs::write(stand.file("token-machine"), token)?;
     restart(&mut stand).await?;
     says(&stand, &["cost", "feeds"], "the spot price of one/a: the fleet has no such pool").await?;
-    let document =
-        |(kind, name, spec)| format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {{ {spec} }}\n");
-    fs::write(stand.file("fleet/prices.yaml"), PRICES.map(document).concat())?;
-    stand.tidegate(&["config", "reload", "--reason", "prices"])?;
+    price(&stand, PRICES)?;
     says(&stand, &["cost", "explain", "shop"], "100 rps, $34.00 an hour").await?;
 
     let foreseen: WhatIf = serde_json::from_str(&stand.tidegate(&["plan", "--price", "one=4x", "-o", "json"])?)?;
@@ -88,6 +92,34 @@ async fn a_price_moves_traffic_once_it_pays_and_a_notice_at_once() -> Result<()>
     ensure!(after.best_micros < after.paid_micros && after.paid_micros <= after.bound_micros, "{after:?}");
     exported(&stand)?;
     evicted(&stand, &fake).await?;
+    stand.tidegate(&["replay", "all"]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_takes_over_has_the_books_and_makes_the_move_that_was_due() -> Result<()> {
+    let Some(remote) = Remote::beside(None).await? else { return Ok(()) };
+    let (mut stand, mut prices) = (Stand::several(&remote).await?, PRICES);
+    (prices[1].2, prices[2].2) = ("listPrice: $1.20", "listPrice: $0.40");
+    stand.tidegate(&["automation", "pause", "--only", "economic", "--reason", "not yet"])?;
+    price(&stand, prices)?;
+    let follower = format!("--server=http://{}", stand.others[0].api);
+    says(&stand, &["cost", "explain", "shop", &follower], "paused").await?;
+    until("a word to one server is not taken for a word to all", PATIENCE, || async {
+        let out = stand.cli(&["notice", "withdraw", "shop-b-0", "--reason", "it stays", &follower])?;
+        ensure!(String::from_utf8_lossy(&out.stderr).contains("1 of 3 servers were told"), "{out:?}");
+        Ok(())
+    })
+    .await?;
+    stand.server.kill_nine()?;
+    says(&stand, &["automation", "resume", "--only", "economic", "--reason", "now"], "").await?;
+    says(&stand, &["cost", "explain", "shop"], "100 rps, $72.00 an hour").await?;
+    // Not their number: on a starved machine places turn gray, and are left for a moment.
+    until("the move is booked beside what the pause has cost", PATIENCE, || async {
+        let books = account(&stand)?;
+        ensure!(books.moves > 0 && books.forgone_micros != 0 && books.paid_micros <= books.bound_micros, "{books:?}");
+        Ok(())
+    })
+    .await?;
     stand.tidegate(&["replay", "all"]).map(drop)
 }
 
