@@ -398,8 +398,10 @@ impl Run {
         let mut counts: BTreeMap<(&str, u64), u64> = BTreeMap::new();
         for served in self.served.iter().filter(|s| s.proxy != crate::backend::ANCHOR && (from..to).contains(&s.t_ns)) {
             if let Some(region) = topology.region_of(&served.endpoint) {
-                let at = due.get(served.id.as_str()).map_or(served.t_ns, |due| (*due).max(from));
-                *counts.entry((&region.name, (at - from) / LIMIT_WINDOW_NS)).or_default() += 1;
+                let at = due.get(served.id.as_str()).copied().unwrap_or(served.t_ns);
+                // What was due before the story is no load of its first second.
+                let Some(since) = at.checked_sub(from) else { continue };
+                *counts.entry((&region.name, since / LIMIT_WINDOW_NS)).or_default() += 1;
             }
         }
         let mut over: BTreeSet<u64> = BTreeSet::new();

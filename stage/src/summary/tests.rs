@@ -147,7 +147,7 @@ fn a_recorded_run_is_counted_from_its_lines_alone() {
 
 #[test]
 fn what_waited_for_a_machine_that_stood_still_is_no_load_of_its_moment() {
-    let over_limit_ms = |due_apart_ms: u64| {
+    let over_limit_ms = |last_ms: u64, due_apart_ms: u64| {
         let dir = tempfile::tempdir().expect("dir");
         whole(dir.path());
         let load = Lines::append(&dir.path().join("load.jsonl")).expect("load");
@@ -155,14 +155,15 @@ fn what_waited_for_a_machine_that_stood_still_is_no_load_of_its_moment() {
         // 300 arrive within a second, at a place with a limit of 280.
         for n in 0..300 {
             let id = format!("edge-waited-{n}");
-            let due = 8_000 - n * due_apart_ms;
+            let due = last_ms - n * due_apart_ms;
             load.write(&sent("edge", due, 8_300 - due, "eu", "POST", &id, Outcome::Ok));
             backend.write(&served(8_000 + n, "payroll-azure-westeurope-1", &id, false));
         }
         Run::read(dir.path()).expect("run").summarise().stories[0].measures.over_limit_ms
     };
-    assert_eq!(over_limit_ms(8), 0, "125 were due in each second");
-    assert_eq!(over_limit_ms(1), 1_000, "all were due in one");
+    assert_eq!(over_limit_ms(8_000, 8), 0, "125 were due in each second");
+    assert_eq!(over_limit_ms(4_999, 8), 0, "they were due before the story");
+    assert_eq!(over_limit_ms(8_000, 1), 1_000, "all were due in one");
 }
 
 #[test]
