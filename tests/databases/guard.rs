@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Millis, Mono};
-use tidegate_stage::databases::postgres::{connect, init, processes};
+use tidegate_stage::databases::postgres::{connect, init, lent, processes, signal_all};
 use tidegate_stage::databases::{Ground, Host, Running, bin, left_out, until};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
@@ -143,5 +143,26 @@ async fn a_stop_right_after_a_start_leaves_nothing_running() -> Result<()> {
         assert_eq!([stand.news().await?, stand.news().await?], [News::Runs, News::Stopped]);
         assert!(stand.processes().is_empty());
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_lock_whose_process_is_another_by_now_keeps_no_postgres_from_starting() -> Result<()> {
+    let Some(mut stand) = Stand::new().await? else { return Ok(()) };
+    stand.order(Order::Start(None)).await?;
+    assert_eq!(stand.news().await?, News::Runs);
+    stand.client().await?;
+    let folder = stand.ground.folder().to_owned();
+    signal_all(&folder.join("data"), Signal::SIGKILL);
+    assert_eq!(stand.news().await?, News::Stopped);
+    let mut other = lent(Path::new("sleep"), "KILL").arg("60").kill_on_drop(true).spawn()?;
+    for lock in ["data/postmaster.pid", ".s.PGSQL.5432.lock"].map(|name| folder.join(name)) {
+        let left = std::fs::read_to_string(&lock)?;
+        let (pid, rest) = other.id().zip(left.split_once('\n')).map(|(pid, lines)| (pid, lines.1)).context("no lock")?;
+        std::fs::write(lock, format!("{pid}\n{rest}"))?;
+    }
+    stand.order(Order::Start(None)).await?;
+    stand.client().await?;
+    ensure!(other.try_wait()?.is_none(), "the other process has ended");
     Ok(())
 }

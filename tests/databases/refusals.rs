@@ -3,7 +3,7 @@
 use crate::trial::{CELLS, SECOND, Trial};
 use anyhow::{Result, ensure};
 use tidegate_stage::databases::postgres::{give, init};
-use tidegate_stage::databases::{DATABASE, EUROPE, Ground, MACHINE, Plan, left_out};
+use tidegate_stage::databases::{DATABASE, EUROPE, Ground, MACHINE, PATIENCE, Plan, left_out, until};
 use tidegate_stage::disk::SmallDisk;
 
 /// A primary and one standby, for which writes do not wait.
@@ -26,7 +26,9 @@ async fn a_standby_that_is_behind_or_has_another_history_is_refused() -> Result<
         t.cell.wait_for("the standby is back", |line| line.members[standby].health == "healthy").await?;
         t.blocked("lacks the last").await?;
 
-        t.cell.members[standby].superuser().await?.batch_execute("select pg_promote()").await?;
+        // Its agent answers before its PostgreSQL has recovered.
+        let superuser = until("the standby serves", PATIENCE, || t.cell.members[standby].superuser()).await?;
+        superuser.batch_execute("select pg_promote()").await?;
         t.cell.members[standby].stop().await;
         t.cell.members[standby].start()?;
         t.blocked("follows timeline").await?;

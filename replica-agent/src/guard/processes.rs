@@ -35,6 +35,13 @@ pub struct Cluster {
 impl Cluster {
     /// Starts it, reachable by its unix socket alone, whatever its configuration says.
     pub(super) fn start(&self) -> io::Result<Child> {
+        for lock in [self.data.join("postmaster.pid"), self.run.join(".s.PGSQL.5432.lock")] {
+            if holder(&lock).is_some_and(is_no_postgres) {
+                tracing::info!(lock = %lock.display(), "the process that this file names is no PostgreSQL any more");
+                // where it stays, PostgreSQL says so
+                let _ = std::fs::remove_file(lock);
+            }
+        }
         let mut command = Command::new(&self.own);
         command
             .arg("exec")
@@ -82,10 +89,23 @@ fn processes(data: &Path) -> Vec<Pid> {
     pids.filter(|pid| is_of(*pid, &data)).map(Pid::from_raw).collect()
 }
 
+/// Whom one of PostgreSQL's lock files names.
+fn holder(lock: &Path) -> Option<Pid> {
+    std::fs::read_to_string(lock).ok()?.lines().next()?.trim().parse().ok().map(Pid::from_raw)
+}
+
+/// It has ended and nobody has collected it, or its id is another program's by now. PostgreSQL asks only whether its user has a process
+/// of that id, and would never start: in a container without an init, or after a boot that gave the id to the agent.
+fn is_no_postgres(pid: Pid) -> bool {
+    // `PID (NAME) STATE …`, by proc(5)
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let told = stat.split_once('(').and_then(|(_, rest)| rest.rsplit_once(") "));
+    told.is_some_and(|(name, state)| state.starts_with('Z') || !["postgres", "postmaster"].contains(&name))
+}
+
 /// Tells the one that the others follow.
 fn signal(data: &Path, signal: Signal) {
-    let file = std::fs::read_to_string(data.join("postmaster.pid")).ok();
-    let first = file.and_then(|text| text.lines().next()?.trim().parse().ok()).map(Pid::from_raw);
+    let first = holder(&data.join("postmaster.pid"));
     // An old file may name a process that is another's by now.
     if let Some(first) = first.filter(|pid| processes(data).contains(pid)) {
         // it may have ended just now
