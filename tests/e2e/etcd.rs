@@ -114,6 +114,28 @@ async fn an_etcd_that_is_emptied_under_its_servers_is_filled_with_what_stood() -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_emptied_etcd_brings_no_configuration_of_before_back() -> Result<()> {
+    let Some(remote) = Remote::start().await? else { return Ok(()) };
+    let stand = Stand::on_store(Path::new(&remote.etcd.place("/emptied"))).await?;
+    let first = stand.status().await?;
+    fs::create_dir_all(stand.file("fleet/policy"))?;
+    fs::write(stand.file("fleet/policy.yaml"), crate::reloads::POLICY)?;
+    fs::write(stand.file("fleet/policy/test.rego"), crate::reloads::ALLOWS)?;
+    stand.tidegate(&["config", "reload", "--reason", "it outlives its store"])?;
+    let before = stand.status().await?;
+    ensure!(before.policy != first.policy);
+    remote.client(0).await?.delete("/emptied/", Some(etcd_client::DeleteOptions::new().with_prefix())).await?;
+    let now = until("a plan is kept there again", PATIENCE, || async {
+        let now = stand.status().await?;
+        ensure!(now.generation > before.generation, "{now:?}");
+        Ok(now)
+    })
+    .await?;
+    ensure!((&now.policy, &now.fleet) == (&before.policy, &before.fleet), "that of the start is back: {now:?}");
+    stand.records_hold()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_part_of_the_quota_is_for_safety_moves() -> Result<()> {
     let Some(remote) = Remote::start().await? else { return Ok(()) };
     let mut place: Place = remote.etcd.place("/nearly-full").parse()?;

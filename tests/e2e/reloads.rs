@@ -7,7 +7,8 @@ use std::process::Output;
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Backend, Load, Stand, until};
 
-const POLICY: &str = "apiVersion: tidegate/v1\nkind: Policy\nname: residency\nspec:\n  files: [policy/test.rego]\n";
+pub(crate) const POLICY: &str = "apiVersion: tidegate/v1\nkind: Policy\nname: residency\nspec:\n  files: [policy/test.rego]\n";
+pub(crate) const ALLOWS: &str = "package tidegate.residency\n\ndecision := {\"allow\": true, \"reason\": \"\"}\n";
 
 /// Rego text, and a word that the refusal must have.
 const BROKEN: &[(&str, &str, &str)] = &[
@@ -45,8 +46,7 @@ async fn a_broken_policy_is_refused_and_changes_nothing() -> Result<()> {
         ensure!(check.status.code() == Some(4), "{what}: `policy check` says {check:?}");
     }
     // One that answers is taken: the refusals above were not for the way it is brought.
-    let good = "package tidegate.residency\n\ndecision := {\"allow\": true, \"reason\": \"\"}\n";
-    fs::write(stand.file("fleet/policy/test.rego"), good)?;
+    fs::write(stand.file("fleet/policy/test.rego"), ALLOWS)?;
     let out = reload(&stand, &[])?;
     ensure!(out.status.success(), "{out:?}");
     ensure!(stand.status().await?.policy != before.policy);

@@ -10,15 +10,14 @@ use crate::model::LastDecision;
 use crate::names::Names;
 use crate::persist;
 use std::sync::Arc;
-use tidegate_domain::{ClassIx, Fleet, Pid, Plan, Ramp, RampPhase, State};
-use tidegate_record::{CommittedPlan, UnderWay};
+use tidegate_domain::{ClassIx, Fleet, Mask, Pid, Plan, Ramp, RampPhase, State};
+use tidegate_record::{BlobHash, CommittedPlan, UnderWay};
 
 impl Controller {
     /// Takes what the store holds, and publishes its plan where that is news. Returns the drains whose place is gone.
     pub(crate) fn stand(&mut self, loaded: Loaded, now: Now) -> Vec<u64> {
         let Loaded { end_revision, end, committed, fleet_then, decision_sequence, decision, rollout, trial, .. } =
             loaded;
-        let Candidate { fleet, bundle, sources } = loaded.candidate;
         self.term_seen = self.term_seen.max(loaded.term);
         self.end_revision = end_revision;
         self.journal.end = end;
@@ -29,10 +28,7 @@ impl Controller {
         if let Some(d) = decision.filter(|d| self.last_decision.as_ref().is_none_or(|l| l.id != d.id)) {
             self.last_decision = Some(LastDecision { id: d.id, at: d.at, mono: None, summary: d.summary, acked: None });
         }
-        let root = persist::root_of(&sources);
-        self.documents_stored = root.is_some() && root == loaded.documents;
-        self.documents = sources;
-        let mask = Arc::new(bundle.mask(&fleet, None).mask);
+        let (fleet, mask) = self.configuration(loaded.candidate, loaded.documents);
         let old = self.live.as_ref().map(|live| Arc::clone(&live.fleet));
         let stays = self.live.as_ref().is_some_and(|l| l.fleet.revision == fleet.revision && l.mask == mask);
         if !stays {
@@ -69,6 +65,21 @@ impl Controller {
         }
         self.follow_trial(trial, now);
         gone
+    }
+
+    /// The configuration that goes with a store whose documents are `stored`. One that was emptied has none: then what stands here goes
+    /// on, for the candidate is of this server's start, and may permit what was forbidden since.
+    fn configuration(&mut self, candidate: Candidate, stored: Option<BlobHash>) -> (Arc<Fleet>, Arc<Mask>) {
+        if let Some(live) = self.live.as_ref().filter(|_| stored.is_none() && !self.documents.is_empty()) {
+            self.documents_stored = false;
+            return (Arc::clone(&live.fleet), Arc::clone(&live.mask));
+        }
+        let Candidate { fleet, bundle, sources } = candidate;
+        let root = persist::root_of(&sources);
+        self.documents_stored = root.is_some() && root == stored;
+        self.documents = sources;
+        let mask = Arc::new(bundle.mask(&fleet, None).mask);
+        (fleet, mask)
     }
 
     /// Another fleet or mask stands from now on; what was learned under the one before goes along.
