@@ -1,6 +1,7 @@
 //! The store on a real etcd: the promises that every backend makes, a server on it, what guards it, and what it costs.
 
 use anyhow::{Context, Result, ensure};
+use etcd_client::{AlarmAction, AlarmType};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -132,6 +133,26 @@ async fn an_emptied_etcd_brings_no_configuration_of_before_back() -> Result<()> 
     })
     .await?;
     ensure!((&now.policy, &now.fleet) == (&before.policy, &before.fleet), "that of the start is back: {now:?}");
+    stand.records_hold()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_starts_and_serves_while_etcd_is_at_its_quota() -> Result<()> {
+    let Some(remote) = Remote::beside(None).await? else { return Ok(()) };
+    let mut stand = Stand::on_store(Path::new(&remote.etcd.place("/cell"))).await?;
+    let before = stand.splits().await?;
+    stand.server.kill_nine()?;
+    let mut client = remote.client(0).await?;
+    client.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await?;
+    ensure!(client.put("more", "", None).await.is_err(), "the alarm refuses nothing");
+    stand.restart_server()?;
+    let serves = until("the plan that stood is served", PATIENCE, || async {
+        ensure!(stand.splits().await? == before);
+        Ok(())
+    });
+    serves.await.with_context(|| stand.server.printed())?;
+    client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, None).await?;
+    until("a wish is kept again", PATIENCE, || async { stand.tidegate(&["drain", "one", "--reason", "room"]) }).await?;
     stand.records_hold()
 }
 

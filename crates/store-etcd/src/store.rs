@@ -184,6 +184,11 @@ impl Inner {
         let ask = |mut client: etcd_client::Client| {
             let key = key.clone();
             async move {
+                // At its quota etcd refuses a transaction with a put in either branch, and a server must still start and serve.
+                let read = client.txn(etcd_client::Txn::new().and_then([TxnOp::get(key.as_str(), None)])).await?;
+                if read_of(&read).is_some_and(|read| !read.kvs().is_empty()) {
+                    return Ok(read);
+                }
                 let none = Compare::version(key.as_str(), CompareOp::Equal, 0);
                 let write = TxnOp::put(key.as_str(), FORMAT.to_string(), None);
                 let txn = etcd_client::Txn::new().when([none]).and_then([write]).or_else([TxnOp::get(key, None)]);
