@@ -14,6 +14,7 @@ use tidegate_api::Members;
 use tidegate_e2e::parts::Edge;
 use tidegate_e2e::stand::{PATIENCE, client};
 use tidegate_e2e::{Backend, Load, Remote, Stand, until};
+use tidegate_store::{Op, Store, Txn};
 
 /// The folder with the programs of the version before.
 const BEFORE: &str = "TIDEGATE_BEFORE";
@@ -182,4 +183,34 @@ async fn two_versions_run_one_control_plane_and_no_request_notices() -> Result<(
     ensure!(refused.is_empty(), "refused: {refused:#?}");
     ensure!(all > 1_000 && bad == 0, "{bad} of {all} GETs failed");
     cast.stand.records_hold()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_store_is_brought_up_after_a_backup_and_not_while_an_older_server_lives() -> Result<()> {
+    let Some(remote) = Remote::start().await? else { return Ok(()) };
+    let mut stand = Stand::on_store(Path::new(&remote.etcd.place("/layout"))).await?;
+    let (store, backups) = (remote.open("/layout")?, stand.file("backups"));
+    stand.server_flags = vec!["--store-backups".to_owned(), backups.display().to_string()];
+    let write = |op: Op| tokio::task::block_in_place(|| store.txn(Txn::of(vec![op])));
+    let mut restart = async || {
+        stand.server.signal(Signal::SIGTERM)?;
+        stand.server.end(PATIENCE).await?;
+        stand.restart_server()?;
+        until("it serves", PATIENCE, || stand.splits()).await.with_context(|| stand.server.printed())?;
+        let numbered = tokio::task::block_in_place(|| store.get("tidegate/v1/layout"))?.is_some();
+        anyhow::Ok((numbered, backups.read_dir().map_or(0, Iterator::count)))
+    };
+    // As the version without a layout leaves the store, and signs its roster: a row with a name alone.
+    write(Op::delete("tidegate/v1/layout"))?;
+    let older = async {
+        while write(Op::put("tidegate/v1/server/old", b"\x0a\x03old".to_vec())).is_ok() {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    };
+    tokio::select! {
+        found = restart() => ensure!(found? == (false, 0), "it was brought up beside an older server"),
+        () = older => anyhow::bail!("the roster cannot be signed"),
+    }
+    ensure!(restart().await? == (true, 1), "it was not brought up, or without a backup");
+    Ok(())
 }

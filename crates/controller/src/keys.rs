@@ -120,6 +120,21 @@ mod tests {
             assert!(whole || decode_documents(&bytes[..cut]).is_none(), "cut at {cut}");
         }
     }
+    /// The version before reads these while both run.
+    #[test]
+    fn bytes_and_keys_stay() {
+        let end = [&[1, 0, 0, 0, 0, 0, 0, 1, 2][..], &[9; 32]].concat();
+        assert_eq!(encode_end(&Link { sequence: 258, hash: [9; 32] }), end);
+        assert_eq!(encode_documents(&[("a".to_owned(), b"x: 1".to_vec())]), b"\x01\0\0\0\x01a\0\0\0\x04x: 1");
+        let numbered = [journal(255), decision(16), config(1)];
+        let named = [END, PLAN, INTENTS, TERM, DRIVER, SERVERS, DOCUMENTS, ROLLOUT, RESOLVED, LAYOUT, RESTORING, START];
+        let all = named.into_iter().chain(numbered.iter().map(String::as_str));
+        assert_eq!(
+            all.filter_map(|key| key.strip_prefix("tidegate/v1/")).collect::<Vec<_>>().join(" "),
+            "end plan intents term driver server/ documents rollout resolved layout restoring start/ \
+             journal/00000000000000ff decision/0000000000000010 config/0000000000000001"
+        );
+    }
     #[test]
     fn journal_keys_sort_as_numbers() {
         assert!(journal(9) < journal(10) && journal(255) < journal(256));
