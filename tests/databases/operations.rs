@@ -3,14 +3,22 @@
 use crate::trial::{CELLS, MISSING, SECOND, Trial};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tidegate_stage::databases::{Cell, DATABASE, Ground, MACHINE, Plan, left_out, output};
+use tidegate_stage::databases::{Cell, DATABASE, Ground, MACHINE, PATIENCE, PREFIX, Plan, left_out, output, until};
 use tokio::process::Command;
+
+async fn shell(line: &str) -> Result<String> {
+    output(Command::new("sh").args(["-c", line])).await
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
     Trial::run(Plan::default(), async |t| {
         let (backup, first) = (t.cell.ground.folder().join("store.backup"), t.primary);
         t.cell.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
+        let (key, record) = (format!("{PREFIX}/k/databases/{DATABASE}"), backup.with_extension("record"));
+        let mut etcdctl = format!("ETCDCTL_API=3 etcdctl --endpoints {}", t.cell.store.clients()[0]);
+        // etcdctl ends what it prints with a line feed of its own.
+        shell(&format!("{etcdctl} get {key} --print-value-only | head -c -1 > {}", record.display())).await?;
         let heir = &t.cell.members[t.standbys()[0]].name;
         t.cell.tidegate(&["switchover", DATABASE, "--to", heir, "--reason", "upgrade"]).await?;
         t.recover("a switchover").await?;
@@ -19,8 +27,20 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
         t.cell.steady().await?;
         t.undisturbed(SECOND).await?;
 
-        // The backup names an old epoch and the wrong primary.
+        // As a snapshot of etcd's own puts it back: the store does not know that it has forgotten an epoch.
         let epoch = t.cell.driver().await?.1.epoch;
+        t.cell.servers[0].kill().await;
+        etcdctl += &format!(" put {key} < {}", record.display());
+        shell(&etcdctl).await?;
+        until("the primary stops, and nobody follows the old record", PATIENCE, || async {
+            let refuses = |name: &str| t.cell.ground.log(&format!("{name} agent")).contains("obeys no older record");
+            ensure!(t.cell.members[t.primary].postgres().is_empty(), "it runs");
+            ensure!(t.cell.members.iter().all(|member| refuses(&member.name)), "not all have read it");
+            Ok(())
+        })
+        .await?;
+
+        // The backup names an old epoch and the wrong primary.
         t.cell.restore_store(&backup).await?;
         t.recover("a restore").await?;
         ensure!(t.cell.driver().await?.1.epoch > epoch, "an epoch is used again");

@@ -549,6 +549,7 @@ fn a_lease_is_renewed_for_the_primary_of_this_epoch_alone() {
     assert!(renew(&steady, store, &claim(A, 5, &all)).is_ok());
     assert_eq!(renew(&steady, store, &claim(B, 5, &all)), Err(Denied::NotPrimary));
     assert_eq!(renew(&steady, store, &claim(A, 4, &all)), Err(Denied::Superseded(stamp(5))));
+    assert_eq!(renew(&steady, store, &claim(B, 6, &all)), Err(Denied::Forgotten(stamp(5))));
     assert_eq!(renew(&steady, Incarnation(2), &claim(A, 5, &all)), Err(Denied::Restored));
     let blocked = Phase::Blocked(Obstacle::Uncut(1));
     for phase in [Phase::Fencing, Phase::Promoting(B), blocked] {

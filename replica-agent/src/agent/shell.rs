@@ -53,7 +53,10 @@ pub(super) struct Shell {
     known: Option<Kept>,
     claims: Claims<Claim>,
     read_at: Instant,
-    is_reading: bool,
+    /// While the record is being read: the newest stamp that was seen before.
+    reading: Option<Stamp>,
+    /// The record that was read last is older than that, and the log has said so.
+    is_forgotten: bool,
     /// PostgreSQL was told to stop, and has not gone yet.
     is_stopping: bool,
     /// The folder is made ready for a standby.
@@ -90,7 +93,8 @@ impl Shell {
             known: None,
             claims: Claims::NONE,
             read_at: Instant::now(),
-            is_reading: false,
+            reading: None,
+            is_forgotten: false,
             is_stopping: false,
             is_preparing: false,
             compare_at: Some(Instant::now()),
@@ -203,10 +207,7 @@ impl Shell {
                 self.callers.push((call, reply));
                 self.handle(Event::Called(call)).await;
             }
-            Input::Read(read) => {
-                self.is_reading = false;
-                self.learn(read).await;
-            }
+            Input::Read(read) => self.learn(read).await,
             Input::Claimed(sent, answer) => {
                 self.claimed(sent, answer).await;
                 let due = self.claims.answered(sent);
@@ -256,6 +257,11 @@ impl Shell {
                     self.stop();
                 }
             }
+            // Its members would go on confirming it, beside whomever the old record names.
+            Err(KeptError::Denied(why @ Denied::Forgotten(_))) => {
+                tracing::error!("this primary stops: {why}");
+                self.stop();
+            }
             // the record says more than the refusal
             Err(KeptError::Denied(_) | KeptError::Overtaken) => self.read(),
             Err(error) => tracing::warn!("the lease is not renewed: {error}"),
@@ -263,12 +269,20 @@ impl Shell {
     }
 
     async fn learn(&mut self, read: Result<Kept, KeptError>) {
+        let seen = self.reading.take();
         let kept = match read {
             Ok(kept) => kept,
             Err(error) => return tracing::warn!("the record is not read: {error}"),
         };
         let standing = kept.standing();
-        self.known = Some(kept);
+        if let Some((standing, seen)) = standing.zip(seen).filter(|(standing, seen)| !standing.stamp.follows(*seen)) {
+            if !std::mem::replace(&mut self.is_forgotten, true) {
+                let why = Denied::Forgotten(standing.stamp);
+                tracing::error!("this member has seen epoch {}, and obeys no older record: {why}", seen.epoch);
+            }
+            return;
+        }
+        (self.known, self.is_forgotten) = (Some(kept), false);
         let Some(standing) = standing else { return };
         self.handle(Event::Recorded(standing)).await;
         let primary = standing.primary.and_then(|id| self.parts.me.database.member(id));
@@ -330,8 +344,8 @@ impl Shell {
     }
 
     fn read(&mut self) {
-        if !std::mem::replace(&mut self.is_reading, true) {
-            self.read_at = Instant::now();
+        if self.reading.is_none() {
+            (self.reading, self.read_at) = (Some(self.machine.seen), Instant::now());
             let (ledger, inputs) = (self.parts.ledger.clone(), self.inputs.clone());
             self.jobs.spawn(async move {
                 let read = ledger.with(Ledger::read).await;

@@ -62,6 +62,9 @@ pub enum Denied {
     Restored,
     /// Another stamp is in force: whoever serves under an older one stops.
     Superseded(Stamp),
+    /// The record has this stamp, older than the claim's: the store was put back from a copy, and does not know it. It may give a lease to
+    /// a primary of before, so that this one stops.
+    Forgotten(Stamp),
     /// Under this stamp somebody else is primary, or nobody yet.
     NotPrimary,
     /// It does not count itself, or standbys that it waits for.
@@ -78,6 +81,11 @@ impl fmt::Display for Denied {
         match self {
             Self::Restored => f.write_str("the store was restored, and the record is of another life of it"),
             Self::Superseded(stamp) => write!(f, "epoch {} is in force", stamp.epoch),
+            Self::Forgotten(stamp) => write!(
+                f,
+                "the store is back at epoch {}, and has forgotten what came since (`tidegate explain runbook restore`)",
+                stamp.epoch
+            ),
             Self::NotPrimary => f.write_str("the record names another primary, or none yet"),
             Self::Overtaken => f.write_str("a later claim was recorded first"),
             Self::WentBack => f.write_str("the log here ends before the recorded position: is this an old copy?"),
@@ -95,6 +103,9 @@ impl std::error::Error for Denied {}
 pub fn renew(record: &Record, store: Incarnation, claim: &Claim) -> Result<Record, Denied> {
     if record.stamp.incarnation != store {
         return Err(Denied::Restored);
+    }
+    if !record.stamp.follows(claim.stamp) {
+        return Err(Denied::Forgotten(record.stamp));
     }
     if record.stamp != claim.stamp {
         return Err(Denied::Superseded(record.stamp));
