@@ -67,6 +67,8 @@ pub(super) struct Shell {
     until: Mono,
     /// For whom PostgreSQL was told to wait.
     sync: SyncMode,
+    /// The disk did not take that, or whom to follow: commits may hang on it, so it is tried again.
+    is_untold: bool,
     promotion: Option<AbortHandle>,
     jobs: JoinSet<()>,
 }
@@ -99,6 +101,7 @@ impl Shell {
             is_preparing: false,
             compare_at: Some(Instant::now()),
             until: Mono(0),
+            is_untold: false,
             promotion: None,
             jobs: JoinSet::new(),
         }
@@ -151,6 +154,9 @@ impl Shell {
         let alone = self.machine.lease.is_some() && self.sync.of.len() < u32::from(self.sync.quorum);
         let awaited = comes || alone;
         self.awaited.send_if_modified(|before| std::mem::replace(before, awaited) != awaited);
+        if self.is_untold && !self.is_preparing {
+            self.tell();
+        }
         if self.read_at.elapsed() >= self.reads_every() {
             self.read();
         }
@@ -334,12 +340,14 @@ impl Shell {
     }
 
     /// Has PostgreSQL know whom to follow and for whom to wait.
-    fn tell(&self) {
+    fn tell(&mut self) {
         let (leader, names) = (self.leader(), self.parts.me.names(self.sync));
-        match self.parts.folder.tell(leader.as_ref(), &names) {
-            Ok(true) => reload(&self.parts.folder.data),
-            Ok(false) => {}
-            Err(error) => tracing::error!("PostgreSQL cannot be told whom to follow: {error}"),
+        let told = self.parts.folder.tell(leader.as_ref(), &names);
+        let again = std::mem::replace(&mut self.is_untold, told.is_err());
+        match told {
+            Ok(changed) if changed || again => reload(&self.parts.folder.data),
+            Err(error) if !again => tracing::error!("PostgreSQL cannot be told whom to follow and wait for: {error}"),
+            Ok(_) | Err(_) => {}
         }
     }
 

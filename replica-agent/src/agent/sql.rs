@@ -30,7 +30,7 @@ const STANDBYS: &str = "select pg_is_in_recovery()::text, pg_current_wal_flush_l
     current_setting('synchronous_standby_names'), \
     (select string_agg(format('%s %s %s', application_name, flush_lsn, sync_priority), ',') \
         from pg_stat_replication where state = 'streaming' and flush_lsn is not null), \
-    (select reset_val not in ('off', 'local') from pg_settings where name = 'synchronous_commit')";
+    (select reset_val in ('on', 'remote_apply') from pg_settings where name = 'synchronous_commit')";
 const REPLICA: &str = "select pg_last_wal_receive_lsn()::text, pg_last_wal_replay_lsn()::text, \
     (select system_identifier::text from pg_control_system()), \
     (select max(left(name, 8)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$') where pg_is_in_recovery()";
