@@ -95,6 +95,10 @@ impl Driver {
         }
         self.read = now;
         let (of, said) = (record.primary, record.sample);
+        if self.renewal.is_some_and(|last| last.of != of) && of.is_some() {
+            // They are by the clock of the primary before, and a dead agent would never take its own back.
+            self.heard.values_mut().for_each(|heard| heard.alive = None);
+        }
         if self.renewal.is_none_or(|last| (last.of, last.said) != (of, said)) {
             let out_of_reach = of.is_some_and(|primary| self.unanswered.contains_key(&primary));
             self.renewal = Some(Renewal { of, said, read: now, out_of_reach });
@@ -227,6 +231,16 @@ mod tests {
         assert_eq!(old(fencing()), Health::Degraded);
         assert_eq!(old(Record { sync: SyncMode::default(), ..fencing() }), Health::Healthy);
         assert_eq!(old(Record { heir: Some(B), ..fencing() }), Health::Healthy, "it was not lost");
+    }
+
+    #[test]
+    fn signs_of_life_end_with_their_primary() {
+        let mut driver = Driver::new(Times::DEFAULT, Limits::DEFAULT, Mono(0));
+        driver.heard(B, answer(Mono(0)), Some(Wall(300_000)));
+        for (primary, alive) in [(MemberId(0), Some(Wall(300_000))), (MemberId(0), Some(Wall(300_000))), (B, None)] {
+            driver.read(&Record { primary: Some(primary), ..fencing() }, STORE, Mono(0));
+            assert_eq!(driver.alive(), alive);
+        }
     }
 
     #[test]

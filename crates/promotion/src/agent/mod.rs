@@ -87,8 +87,8 @@ pub struct Agent {
     pub claimed: Mono,
     /// The question under way.
     pub round: Option<Round>,
-    /// The newest sign of life of a primary that called.
-    pub alive: Option<Wall>,
+    /// The newest sign of life of a primary that called, by its own clock: it says nothing of a primary of another stamp.
+    pub alive: Option<(Stamp, Wall)>,
 }
 
 impl Agent {
@@ -165,7 +165,7 @@ impl Agent {
             promised: self.promised > now,
             leased: self.lease.is_some(),
             primary: matches!(self.postgres, Postgres::Primary(_)),
-            alive: self.alive,
+            alive: self.alive.map(|(_, at)| at),
         }
     }
 
@@ -294,7 +294,7 @@ impl Agent {
         }
         self.learn(call.stamp, out);
         self.promised = self.promised.max(now + self.settings.times.promise());
-        self.alive = self.alive.max(call.alive);
+        self.alive = self.alive.max(call.alive.map(|at| (call.stamp, at)));
         out.push(Effect::Confirm(call));
     }
 
@@ -320,6 +320,7 @@ impl Agent {
         if !stamp.follows(self.seen) {
             return;
         }
+        self.alive.take_if(|(of, _)| primary.is_some() && *of != stamp);
         if handover {
             self.hand_over(stamp, out);
         } else {

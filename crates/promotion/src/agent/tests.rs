@@ -151,11 +151,23 @@ fn a_seal_stops_an_older_primary_and_is_kept_first() {
 fn a_sealed_agent_confirms_nothing_older() {
     let mut agent = standby();
     assert!(agent.handle(Event::Called(call(5)), at(0)).contains(&Effect::Confirm(call(5))));
-    assert_eq!(agent.alive, Some(Wall(9)));
     agent.handle(Event::Seal(stamp(6)), at(0));
     assert_eq!(agent.handle(Event::Called(call(5)), at(0)), []);
     let mut primary = primary();
     assert_eq!(primary.handle(Event::Called(call(5)), at(20)), [], "it is primary of that epoch itself");
+}
+
+#[test]
+fn a_sign_of_life_counts_until_another_primary_serves() {
+    let mut agent = standby();
+    let mut after = |event| {
+        agent.handle(event, at(0));
+        agent.word(at(0)).alive
+    };
+    assert_eq!(after(Event::Called(call(5))), Some(Wall(9)));
+    assert_eq!(after(Event::Recorded(Standing { primary: None, ..standing(6) })), Some(Wall(9)), "the election needs it");
+    assert_eq!(after(Event::Called(Call { alive: Some(Wall(2)), ..call(6) })), Some(Wall(2)), "another clock");
+    assert_eq!(after(Event::Recorded(Standing { primary: Some(C), ..standing(7) })), None);
 }
 
 #[test]
