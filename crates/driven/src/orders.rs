@@ -137,6 +137,11 @@ fn refusal(database: &Database, why: &Declined) -> Option<Refused> {
             "no write waited for a standby, and the primary cannot hand its log over to the one that you name",
             "leave out --to, so that the most advanced follows, and switch over afterwards",
         ),
+        Declined::Backlog(who, behind) => refused(
+            &format!("{who} has not replayed the last {behind} of the log: writes would be paused until it has"),
+            "try again when it has caught up; a long query or `pg_wal_replay_pause()` there may hold it",
+        )
+        .retryable(),
         Declined::NoPrimary => {
             refused("no primary could hand over", "`tidegate promote DB --dry-run` says who could follow")
         }

@@ -684,6 +684,15 @@ fn a_switchover_is_judged_before_any_writer_is_cut() {
 }
 
 #[test]
+fn no_writer_is_cut_for_an_heir_that_has_much_to_replay() {
+    let mut case = Case::new(Phase::Steady);
+    case.of(A).health = Health::Healthy;
+    case.says(B, |replica| replica.heartbeat = Some(Wall(0)));
+    let heir = |members| case.grant(Wish::Switchover(set(members))).map(|record| record.heir);
+    assert_eq!((heir(&[B]), heir(&[B, C])), (Err(Declined::Backlog(B, Millis(51_000))), Ok(Some(C))));
+}
+
+#[test]
 fn an_heir_follows_with_the_whole_log_or_not_at_all() {
     let mut case = Case::fencing();
     case.record.heir = Some(C);

@@ -1,8 +1,11 @@
 //! What people ask of a database. A wish is one step of the table or a refusal: nothing of it waits anywhere to be fulfilled later.
 
 use super::elect::{self, Election};
-use super::{BreakGlass, Event, Facts, MemberFacts, Question, Stage, Step, recovered};
-use tidegate_domain::{Health, LossBound, MemberId, Members, Obstacle, Phase};
+use super::{BreakGlass, Event, Facts, MemberFacts, Question, Runs, Stage, Step, recovered};
+use tidegate_domain::{Health, LossBound, MemberId, Members, Millis, Obstacle, Phase};
+
+/// Well above the age of a heartbeat in an answer that is a second old.
+const BACKLOG_MAX: Millis = Millis(5_000);
 
 /// What a person asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +34,8 @@ pub enum Declined {
     NoPrimary,
     /// An heir would wait for the end of a log that the primary's agent cannot read.
     EndUnknown,
+    /// The heir holds so much log that it has not replayed: writers would wait for all of it.
+    Backlog(MemberId, Millis),
     /// A failover is under way, and goes on by itself within seconds.
     UnderWay(Stage),
     /// No restore waits for these members: there was none, or they have answered.
@@ -80,7 +85,20 @@ impl Question<'_> {
         if self.record.primary.is_some_and(|primary| to.has(primary)) {
             return Err(Declined::Already);
         }
-        Ok(self.take(Event::Asked(Some(self.heir(to)?))))
+        let mut heir = self.heir(to)?;
+        if let Some(backlog) = self.backlog(heir) {
+            let ready = to.iter().filter(|id| self.backlog(*id).is_none()).collect();
+            heir = self.heir(ready).map_err(|_| Declined::Backlog(heir, backlog))?;
+        }
+        Ok(self.take(Event::Asked(Some(heir))))
+    }
+
+    /// By how much of the primary's time a standby's replay is behind, where that is too much for a switchover.
+    fn backlog(&self, member: MemberId) -> Option<Millis> {
+        let (sample, answer) = self.record.sample.zip(self.facts.member(member)?.answer)?;
+        let Runs::Standby(replica) = answer.runs else { return None };
+        let behind = sample.taken - replica.heartbeat?;
+        (replica.replayed < Some(sample.position.lsn) && behind > BACKLOG_MAX).then_some(behind)
     }
 
     /// Begins the failover that automation would have begun.
