@@ -99,6 +99,12 @@ pub(crate) async fn serve(run: Run, until: impl Future<Output = ()>) -> anyhow::
     services.spawn(async move {
         Ok(Server::builder().add_service(service).serve_with_incoming(listener.incoming(|peer| peer)).await?)
     });
+    if let Some(file) = run.door_cert {
+        identity.iter().for_each(|identity| identity.tell_of("door", &file));
+        work.spawn(Arc::clone(&gate).follow(file));
+    }
+    #[cfg(feature = "etcd")]
+    identity.iter().zip(&run.which.store_access.certificate).for_each(|(own, file)| own.tell_of("store", file));
     if let Some(listener) = metrics {
         services.spawn(metrics::serve(listener, (desk, gate, identity.clone())));
     }

@@ -3,6 +3,7 @@
 use crate::trial::{CELLS, MISSING, SECOND, Trial};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use tidegate_stage::databases::postgres::give;
 use tidegate_stage::databases::{Cell, DATABASE, Ground, MACHINE, PATIENCE, PREFIX, Plan, left_out, output, until};
 use tokio::process::Command;
 
@@ -61,6 +62,26 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
         // A new machine takes its place.
         std::fs::remove_dir_all(t.old().data())?;
         Ok(std::fs::remove_dir_all(t.old().file("state"))?)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_door_shows_a_renewed_certificate_and_no_write_fails() -> Result<()> {
+    Trial::run(Plan::default(), async |t| {
+        let (member, authority) = (&t.cell.members[t.primary], t.cell.ground.folder());
+        let (file, door) = (member.file("own.pem"), member.writer);
+        let new = file.with_extension("new");
+        std::fs::copy(&file, &new)?;
+        let mut rotate = Command::new(t.cell.ground.program("tidegate")?);
+        output(rotate.args(["pki", "rotate", "--dir"]).arg(authority).arg(&new)).await?;
+        let wanted = shell(&format!("openssl x509 -serial -noout < {}", new.display())).await?;
+        let shown = format!("openssl s_client -starttls postgres -connect {door} < /dev/null | openssl x509 -serial -noout");
+        ensure!(shell(&shown).await? != wanted);
+        give(&new)?;
+        std::fs::rename(new, file)?;
+        until("the door shows it", PATIENCE, || async { (shell(&shown).await? == wanted).then_some(()).context("the old one") }).await?;
+        t.undisturbed(SECOND).await
     })
     .await
 }

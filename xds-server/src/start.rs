@@ -23,7 +23,7 @@ pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
     flags.paging.check(flags.insecure_plaintext)?;
     let identity = Identity::open(&flags.tls, Part::Server, None)?;
     #[cfg(feature = "etcd")]
-    identity.iter().zip(&flags.store_access.certificate).for_each(|(identity, file)| identity.tell_of_store(file));
+    identity.iter().zip(&flags.store_access.certificate).for_each(|(own, file)| own.tell_of("store", file));
     Ok(identity)
 }
 

@@ -12,7 +12,7 @@ use prometheus::{Encoder, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, 
 use rustls::{ClientConfig, ServerConfig};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Certificates in use.
@@ -25,8 +25,8 @@ pub struct Identity {
     looked: Mutex<Looked>,
     /// Connections that were refused, by reason.
     refused: Mutex<BTreeMap<&'static str, u64>>,
-    /// The certificate that is shown to the store, whose end is told with these.
-    store: OnceLock<PathBuf>,
+    /// Files of other certificates that the program shows, by where: their ends are told with these.
+    others: Mutex<BTreeMap<&'static str, PathBuf>>,
 }
 
 /// Seconds since 1970.
@@ -76,7 +76,7 @@ impl Identity {
         }
         access.check(wanted.as_ref().map(|wanted| wanted.0))?;
         let (held, looked, refused) = (ArcSwapOption::empty(), Mutex::default(), Mutex::default());
-        Ok(Some(Self { access: access.clone(), wanted, held, looked, refused, store: OnceLock::new() }))
+        Ok(Some(Self { access: access.clone(), wanted, held, looked, refused, others: Mutex::default() }))
     }
 
     fn looked(&self) -> MutexGuard<'_, Looked> {
@@ -151,16 +151,17 @@ impl Identity {
     /// Whole days until the certificate ends; negative once it has. None without one.
     #[must_use]
     pub fn days_left(&self) -> Option<i64> {
-        self.ends().into_iter().chain(self.store_ends()).min().map(|ends| (ends - now()).div_euclid(86_400))
+        self.ends().into_iter().chain(self.other_ends().into_values()).min().map(|ends| (ends - now()).div_euclid(86_400))
     }
 
-    /// From now on [`Self::days_left`] and the metrics count the certificate in this file too. Once.
-    pub fn tell_of_store(&self, file: &Path) {
-        self.store.get_or_init(|| file.to_owned());
+    /// From now on [`Self::days_left`] and the metrics count the certificate in this file too, as that `of` the store or a door.
+    pub fn tell_of(&self, of: &'static str, file: &Path) {
+        self.others.lock().unwrap_or_else(PoisonError::into_inner).insert(of, file.to_owned());
     }
 
-    fn store_ends(&self) -> Option<i64> {
-        Some(crate::authority::issued(self.store.get()?).ok()?.ends)
+    fn other_ends(&self) -> BTreeMap<&'static str, i64> {
+        let others = self.others.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        others.into_iter().filter_map(|(of, file)| Some((of, crate::authority::issued(&file).ok()?.ends))).collect()
     }
 
     /// Whose the certificate is.
@@ -206,14 +207,14 @@ impl Identity {
 
     fn metrics(&self) -> prometheus::Result<String> {
         let registry = Registry::new();
-        let help = "Wall clock at which a certificate in use ends: the program's own, its authority's, its store's.";
+        let help = "Wall clock at which a certificate in use ends: the program's own, its authority's, its store's, its doors'.";
         let ends = IntGaugeVec::new(Opts::new("tidegate_certificate_ends_timestamp_seconds", help), &["of"])?;
         if let Some(held) = self.held.load().as_ref() {
             let own = held.own.as_ref().map(|own| ("own", own.seen.ends));
             let authority = held.authority.as_ref().map(|seen| ("authority", seen.ends));
             own.into_iter().chain(authority).for_each(|(of, at)| ends.with_label_values(&[of]).set(at));
         }
-        self.store_ends().into_iter().for_each(|at| ends.with_label_values(&["store"]).set(at));
+        self.other_ends().into_iter().for_each(|(of, at)| ends.with_label_values(&[of]).set(at));
         let help = "1 while the certificates in the files cannot be used; those before them stand.";
         let unusable = IntGauge::new("tidegate_certificate_files_refused", help)?;
         unusable.set(i64::from(self.looked().told));

@@ -336,7 +336,7 @@ fn no_authority_is_dropped_under_its_certificates_and_the_store_s_is_told_of() {
     let identity = Identity::open(&pki.server(), Part::Server, None).unwrap().unwrap();
     let file = pki.ca().with_file_name("store.pem");
     pki.authority.issue(&identity.who().unwrap(), &["127.0.0.1".to_owned()], now(), 2, &file).unwrap();
-    identity.tell_of_store(&file);
+    identity.tell_of("store", &file);
     assert!(identity.days_left() <= Some(2) && identity.page().contains("{of=\"store\"}"));
     let signs = pki.authority.change(Change::Add, now()).unwrap().change(Change::Use, now()).unwrap();
     assert!(signs.change(Change::Drop, now()).unwrap_err().to_string().contains("still of the old authority"));

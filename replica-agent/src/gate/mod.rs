@@ -15,6 +15,7 @@ pub mod wire;
 pub use desk::Desk;
 pub use tls::certificate;
 
+use arc_swap::ArcSwapOption;
 use rustls::ServerConfig;
 use session::Visit;
 use std::collections::BTreeMap;
@@ -28,7 +29,6 @@ use tidegate_promotion::agent::Door;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio_rustls::TlsAcceptor;
 use wire::Refused;
 
 /// After a connection could not be accepted for want of files or memory.
@@ -79,7 +79,8 @@ pub struct Gate {
     room: Semaphore,
     /// Apart, so that clients cannot keep out the standbys for which their own commits wait.
     standbys: Semaphore,
-    tls: Option<TlsAcceptor>,
+    /// That of the settings, or what has replaced it.
+    tls: ArcSwapOption<ServerConfig>,
 }
 impl std::fmt::Debug for Gate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -92,8 +93,13 @@ impl Gate {
     #[must_use]
     pub fn new(settings: Settings, desk: Arc<Desk>) -> Self {
         let room = Semaphore::new(settings.sessions_max.min(Semaphore::MAX_PERMITS));
-        let tls = settings.tls.clone().map(TlsAcceptor::from);
+        let tls = ArcSwapOption::new(settings.tls.clone());
         Self { settings, desk, counts: Counts::default(), room, standbys: Semaphore::new(STANDBYS_MAX), tls }
+    }
+
+    /// Shows new clients the certificate that stands in `file`, whenever that changes. It never ends.
+    pub async fn follow(self: Arc<Self>, file: PathBuf) {
+        tidegate_identity::follow(file, move |text| tls::of_pem(text).map(|config| self.tls.store(Some(config)))).await;
     }
 
     /// What happened at its doors.

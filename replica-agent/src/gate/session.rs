@@ -13,6 +13,7 @@ use tidegate_promotion::agent::{Door, Session};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink, split};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
@@ -77,11 +78,11 @@ impl Visit<'_> {
                 Err(Left::Refused(refused)) => return Err(refuse(&mut client, refused).await),
                 read => read?,
             };
-            client = match (opening, &self.gate.tls, client) {
+            client = match (opening, self.gate.tls.load_full(), client) {
                 // Exactly one packet was read: nothing that came in plain text is taken for a part of what follows.
                 (Opening::Tls, Some(tls), Either::Left(mut plain)) => {
                     plain.write_all(b"S").await?;
-                    Either::Right(Box::new(tls.accept(plain).await?))
+                    Either::Right(Box::new(TlsAcceptor::from(tls).accept(plain).await?))
                 }
                 (Opening::Tls | Opening::Gss, _, mut client) => {
                     client.write_all(b"N").await?;
@@ -100,7 +101,7 @@ impl Visit<'_> {
     }
 
     fn admit(&self, is_plain: bool, asked: &Asked) -> Result<Session, Refused> {
-        if self.gate.tls.is_some() && is_plain && !self.from.ip().is_loopback() {
+        if self.gate.settings.tls.is_some() && is_plain && !self.from.ip().is_loopback() {
             return Err(
                 Refused::new("28000", "plain text is spoken on this machine alone").hint("Say sslmode=require.")
             );

@@ -16,15 +16,20 @@ const RECORD_MAX: usize = 8 * 1024;
 /// # Errors
 /// In words, with the file and the mend.
 pub fn certificate(file: &Path) -> Result<Arc<ServerConfig>, String> {
-    let (text, shown) = (secret(file).map_err(|fault| fault.to_string())?, file.display());
+    let text = secret(file).map_err(|fault| fault.to_string())?;
+    of_pem(&text).map_err(|why| format!("{}: {why}", file.display()))
+}
+
+/// The same of such a file's text.
+pub(super) fn of_pem(text: &str) -> Result<Arc<ServerConfig>, String> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let chain = chain.map_err(|e| format!("{shown} is no whole PEM file ({e})"))?;
+    let chain = chain.map_err(|e| format!("it is no whole PEM file ({e})"))?;
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes());
-    let key = key.map_err(|_| format!("{shown} holds no private key: put certificate and key into one file"))?;
+    let key = key.map_err(|_| "it holds no private key: put certificate and key into one file")?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.map_err(|e| e.to_string())?.with_no_client_auth().with_single_cert(chain, key);
-    let mut config = config.map_err(|e| format!("the certificate in {shown} cannot be used: {e}"))?;
+    let mut config = config.map_err(|e| format!("its certificate cannot be used: {e}"))?;
     config.max_fragment_size = Some(RECORD_MAX);
     Ok(Arc::new(config))
 }
