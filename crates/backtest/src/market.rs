@@ -54,8 +54,9 @@ impl Market {
                         drop(reading.clone().arrive(reading.available_at).map(|r| believe(fleet, &mut quotes, &r)))
                     }
                     Fact::Eviction { endpoint } => {
-                        for e in fleet.endpoints.iter().filter(|e| e.name.as_str() == endpoint || e.host == *endpoint) {
-                            evicting.insert((e.region.at(), endpoint), reading.fresh_until.min(now + Millis::HOUR));
+                        let all = fleet.endpoints.iter().enumerate();
+                        for (at, e) in all.filter(|(_, e)| e.name.as_str() == endpoint || e.host == *endpoint) {
+                            evicting.insert((e.region.at(), at), reading.fresh_until.min(now + Millis::HOUR));
                         }
                     }
                     Fact::Demand { class, group, load } => {
@@ -68,15 +69,10 @@ impl Market {
             for (at, changes) in market.prices.iter_mut().enumerate() {
                 let price = economics.pool(at.into()).map(|pool| Price::of(economics, pool, &quotes[at]));
                 market.stale += usize::from(price.is_some_and(|p| p.until <= now));
-                note(
-                    changes,
-                    tick,
-                    price.map(|p| Price {
-                        available: p.available && evicting.keys().all(|(region, _)| *region != at),
-                        until: Wall(0),
-                        ..p
-                    }),
-                );
+                // As in the kernel: single machines go every day, and the pool is on demand only while most of them do.
+                let noticed = evicting.range((at, 0)..(at + 1, 0)).count();
+                let gone = noticed > 0 && 2 * noticed > fleet.endpoints.iter().filter(|e| e.region.at() == at).count();
+                note(changes, tick, price.map(|p| Price { available: p.available && !gone, until: Wall(0), ..p }));
             }
             for (split, (load, until)) in &asked {
                 let changes = market.demand.entry(*split).or_insert_with(|| vec![(0, MilliRps(0))]);

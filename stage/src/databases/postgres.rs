@@ -55,7 +55,7 @@ pub fn processes(folder: &Path) -> Vec<i32> {
 }
 
 /// Sends a signal to each of these.
-pub(crate) fn signal_all(folder: &Path, signal: Signal) {
+pub fn signal_all(folder: &Path, signal: Signal) {
     for pid in processes(folder) {
         // It may have ended just now.
         let _ = kill(Pid::from_raw(pid), signal);

@@ -6,7 +6,7 @@ use tidegate_backtest::case::Case;
 use tidegate_backtest::replay::replay;
 use tidegate_backtest::study::PRODUCT;
 use tidegate_backtest::{Against, DAY, Options, backtest, diff, dollars, fleets, money};
-use tidegate_domain::{Bps, Fact, FreezeWindow, MilliRps, Millis, Reading, Signal, Term};
+use tidegate_domain::{Bps, Endpoint, Fact, FreezeWindow, MilliRps, Millis, Name, Reading, Signal, Term};
 
 /// Ten hours, a move for $2. Home costs $3 an hour; the other site as said, from these ticks on.
 fn two_sites(other: &[(usize, f64)]) -> Case {
@@ -68,6 +68,20 @@ fn demand_is_billed_and_a_notice_between_two_ticks_moves() {
     case.readings.push(said(Fact::Eviction { endpoint: "service-1-0".to_owned() }, 7_260_000, 7_290_000));
     let own = study(&case, &shipped(), &[]).rows.remove(0).total;
     assert_eq!((own.other_moves, own.economic_moves, own.cost), (1, 0, money(35.0)));
+}
+
+#[test]
+fn a_pool_is_billed_on_demand_only_while_most_of_its_machines_have_a_notice() {
+    let mut case = edited(&two_sites(&[(0, 3.0)]), |fleet| {
+        let home = fleet.endpoints[0].clone();
+        fleet.endpoints.extend(["b", "c"].map(|name| Endpoint { name: Name::new(name).unwrap(), ..home.clone() }));
+    });
+    let costs = ["b", "c"].map(|endpoint| {
+        let (fact, at) = (Fact::Eviction { endpoint: endpoint.to_owned() }, case.start);
+        case.readings.push(Reading { fact, at, available_at: at, fresh_until: at + Millis::HOUR });
+        study(&case, &shipped(), &Against::baselines()).cells[0].scores["static-home"].cost
+    });
+    assert_eq!(costs, [money(30.0), money(30.06)]);
 }
 
 #[test]
