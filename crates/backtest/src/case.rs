@@ -38,6 +38,8 @@ pub struct Case {
     pub readings: Vec<Reading>,
     /// Vantage × region.
     pub rtts: Vec<Vec<Millis>>,
+    /// What its report must say of it, in sentences.
+    pub caveats: Vec<String>,
 }
 
 impl Case {
@@ -49,7 +51,7 @@ impl Case {
         };
         let rtts = fleet.vantages.iter().map(|v| from(v.region)).collect();
         let (origin, start) = (Origin::default(), Wall(1_735_689_600_000));
-        Self { origin, fleet: Arc::new(fleet), start, ticks, readings: Vec::new(), rtts }
+        Self { origin, fleet: Arc::new(fleet), start, ticks, readings: Vec::new(), rtts, caveats: Vec::new() }
     }
 
     pub(crate) fn economics(&self) -> &Economics {

@@ -7,7 +7,7 @@ use crate::{DAY, Error, dollars, median, money, seeded, wrong};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use tidegate_domain::{Bps, CarbonMethod, Fact, Fleet, Millis, Pool, RegionName, Signal};
+use tidegate_domain::{Bps, CarbonMethod, Fact, Fleet, Millis, Pool, RegionName, Signal, Workload};
 
 /// Days of the short lives of a sweep, in turn.
 const LIVES: [u64; 4] = [2, 4, 8, 16];
@@ -260,12 +260,28 @@ impl<'a> Cut<'a> {
             prices: format!("synthetic {}", self.prices.name),
             carbon: if generated.len() > 1 { "partly generated" } else { word(generated.contains(&true)) },
         };
-        Case { readings, ..case }
+        Case { readings, caveats: self.needs().into_iter().collect(), ..case }
+    }
+
+    /// What `need` does to this file, where that is not plain.
+    fn needs(&self) -> Option<String> {
+        let (name, need) = (&self.file.name, self.need);
+        match self.file.sites.iter().flat_map(|site| &site.1).max() {
+            Some(most) if *most < need => Some(format!(
+                "{name}: NO SPOT AT ANY TIME, for it counts {most} machines at most and {need} are needed: its ratios flatter everybody."
+            )),
+            _ => (need > 1).then(|| format!("Spot is to be had where a trace counts {need} machines.")),
+        }
     }
 }
 
 /// With the traces' round trips between countries, where they have them.
 fn measured(mut case: Case, traces: &Traces) -> Case {
+    let minds = |w: &Workload| w.rtt_max.or(w.rtt_mean_max).is_some() || w.latency_price.0 > 0;
+    if case.economics().workloads.iter().any(minds) {
+        let made_up = "Round trips are not your probers': they are a file's, else 10 ms within an area and 100 ms beyond it.";
+        case.caveats.push(made_up.to_owned());
+    }
     for (row, vantage) in case.rtts.iter_mut().zip(&case.fleet.vantages) {
         let from = case.fleet.regions[vantage.region.at()].jurisdiction;
         for (rtt, region) in row.iter_mut().zip(&case.fleet.regions) {
@@ -317,7 +333,11 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
         _ => source,
     };
     let origin = Origin { trace, sites, first_day: 0, source, prices: source.to_owned(), carbon };
-    Ok(measured(Case { origin, start, readings: traces.readings.clone(), ..Case::new(fleet, ticks as usize) }, traces))
+    let mut case = Case { origin, start, readings: traces.readings.clone(), ..Case::new(fleet, ticks as usize) };
+    if own.is_some() && !case.readings.iter().any(|r| matches!(r.fact, Fact::Demand { .. })) {
+        case.caveats.push("Demand is as declared: a history has that of a feed, not what edges measured.".to_owned());
+    }
+    Ok(measured(case, traces))
 }
 
 /// A fleet of the regions that readings speak of. A list price is the median of those read, or follows from that of spot:

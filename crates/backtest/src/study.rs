@@ -212,12 +212,13 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Erro
     let served = |subject: &Subject| subject.path(&own).first().is_some_and(|step| !step.weights.is_empty());
     let (subjects, unserved): (Vec<_>, Vec<_>) = Subject::all(case, &market).into_iter().partition(served);
     let field = Field { market: &market, known: known.as_ref(), own: &own, others: &others, against };
+    let caveats = fleets::unplaced(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case));
     Ok(Study {
         policy_evaluations: own.evaluations + others.iter().map(|other| other.1.evaluations).sum::<usize>(),
         refused_plans: own.refused,
         unbelieved: own.unbelieved.clone(),
         unserved: unserved.iter().map(Subject::name).collect(),
-        caveats: fleets::unplaced(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case)).collect(),
+        caveats: caveats.chain(case.caveats.iter().cloned()).collect(),
         cells: subjects.par_iter().map(|subject| field.cell(subject)).collect(),
         picture: subjects.get(subjects.len().saturating_sub(3)).map(|subject| field.picture(subject)),
         ..Study::default()

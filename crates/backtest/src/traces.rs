@@ -15,7 +15,7 @@ const READINGS: [&str; 6] = ["at_ms", "available_at_ms", "fresh_until_ms", "subj
 /// How many spot machines were to be had.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Availability {
-    /// The file's, without its ending.
+    /// The file's, without its ending; with its folder where another file has that name.
     pub name: String,
     /// Made up here, not read.
     pub generated: bool,
@@ -134,7 +134,15 @@ impl Traces {
             "elapsed_s" if file.header.len() == 2 => {
                 self.notes.push(file.note("skipped, for a choice needs two sites"))
             }
-            "elapsed_s" => self.availability.push(file.availability(&mut self.notes)?),
+            "elapsed_s" => {
+                let mut read = file.availability(&mut self.notes)?;
+                // Cases are told apart by it.
+                while self.availability.iter().any(|other| other.name == read.name) {
+                    let folder = path.parent().and_then(Path::file_name).unwrap_or_default();
+                    read.name += &format!(" in {}", folder.display());
+                }
+                self.availability.push(read);
+            }
             "datetime_utc" => self.grids.push(file.grid(&mut self.notes)?),
             "origin" => {
                 for (row, to) in file.rows.iter().flat_map(|row| (1..row.len()).map(move |to| (row, to))) {
