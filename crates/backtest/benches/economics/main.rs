@@ -39,7 +39,7 @@ struct Cli {
     /// A folder of traces; without it a month is generated.
     #[arg(long, value_name = "DIR")]
     traces: Option<PathBuf>,
-    /// No day of these traces was tuned on: all of them are held to the gates of days that were kept aside.
+    /// Hold all days to the gates of days that were kept aside. That is done anyway with any traces but the two that were tuned on.
     #[arg(long)]
     unseen: bool,
     /// Spot is to be had where a trace counts so many machines.
@@ -84,19 +84,21 @@ fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
         return Err("the bench needs a trace of availability; `tidegate backtest` replays readings".into());
     }
     let (policy, options) = (Policy::shipped()?, Options { fleet: None, sweep: true, need: cli.need, seed: cli.seed });
+    let designed = designed::on(&traces.availability);
+    let unseen = cli.unseen || (cli.traces.is_some() && !designed);
     let (mut gates, mut tables, mut studies) = (Gates::default(), Vec::new(), Vec::new());
     for part in Part::value_variants().iter().copied().filter(|part| cli.only.is_empty() || cli.only.contains(part)) {
         eprintln!("economics: {part:?}");
         let recorded = cli.traces.is_some() && !matches!(part, Part::Adversaries | Part::Speed);
         gates.source = if recorded { "recorded" } else { "generated" };
         match part {
-            Part::Tuning | Part::Rest if cli.unseen => {}
+            Part::Tuning | Part::Rest if unseen => {}
             Part::Whole | Part::Tuning | Part::Rest => {
                 let study = ratios::study(&traces, part, &options, &policy)?;
-                if part == Part::Whole && !cli.unseen && designed::on(&traces.availability) {
+                if part == Part::Whole && !unseen && designed {
                     ratios::reference(&study, &mut gates);
                 }
-                tables.push(ratios::judge(&study, cli.unseen || part == Part::Rest, &mut gates));
+                tables.push(ratios::judge(&study, unseen || part == Part::Rest, &mut gates));
                 studies.push(study);
             }
             Part::Conduct => ratios::conduct(&traces, &options, &policy, &mut gates)?,

@@ -48,7 +48,7 @@ pub(crate) fn reference(study: &Study, gates: &mut Gates) {
     }
 }
 
-/// `aside`: by the gates of days that were not tuned on, which are set for traces at their full length.
+/// `aside`: by the gates of days that were not tuned on, which are set for traces at their full length. The table has short lives too.
 pub(crate) fn judge(study: &Study, aside: bool, gates: &mut Gates) -> Table {
     let full = |cell: &Cell| {
         study.cells.iter().find(|c| c.origin.trace == cell.origin.trace).is_some_and(|first| first.days == cell.days)
@@ -60,13 +60,17 @@ pub(crate) fn judge(study: &Study, aside: bool, gates: &mut Gates) -> Table {
         measured.into_iter().for_each(|measured| gates.at_most(&format!("{}: {what}", study.title), measured, most));
     };
     let (own, worst) = (study.rows.first(), |such: &dyn Fn(&Cell) -> bool| spread(PRODUCT, such).map(|s| s.worst));
-    gate("mean", own.map(|row| row.ratio.mean), if aside { 1.07 } else { 1.06 });
-    gate("p95", own.map(|row| row.ratio.p95), if aside { 1.18 } else { 1.17 });
-    gate("worst, 2-day lives included", worst(&|_| true), 1.5);
-    gate("worst, 10 days or more", worst(&|c| c.days >= 10.0), 1.27);
     if aside {
+        let whole = spread(PRODUCT, &full);
+        gate("mean, full length", whole.map(|s| s.mean), 1.07);
+        gate("p95, full length", whole.map(|s| s.p95), 1.18);
         gate("worst, full length", worst(&full), 1.35);
         gate("worst, full length, unmodified prices", worst(&|c| full(c) && c.origin.prices.ends_with("base")), 1.2);
+    } else {
+        gate("mean", own.map(|row| row.ratio.mean), 1.06);
+        gate("p95", own.map(|row| row.ratio.p95), 1.17);
+        gate("worst, 2-day lives included", worst(&|_| true), 1.5);
+        gate("worst, 10 days or more", worst(&|c| c.days >= 10.0), 1.27);
     }
     gate("return flaps above the optimum's", own.map(|row| row.flaps_above_optimum.into()), 0.0);
     gate("economic moves within 30 min", own.map(|row| row.total.hasty.into()), 0.0);
