@@ -4,7 +4,7 @@ use crate::trial::{CELLS, MISSING, SECOND, Trial};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tidegate_stage::databases::postgres::give;
-use tidegate_stage::databases::{Cell, DATABASE, Ground, MACHINE, PATIENCE, PREFIX, Plan, left_out, output, until};
+use tidegate_stage::databases::{Cell, DATABASE, Ground, MACHINE, PATIENCE, Plan, left_out, output, until};
 use tokio::process::Command;
 
 async fn shell(line: &str) -> Result<String> {
@@ -16,7 +16,7 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
     Trial::run(Plan::default(), async |t| {
         let (backup, first) = (t.cell.ground.folder().join("store.backup"), t.primary);
         t.cell.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
-        let (key, record) = (format!("{PREFIX}/k/databases/{DATABASE}"), backup.with_extension("record"));
+        let (key, record) = (format!("/tidegate/k/databases/of/{DATABASE}"), backup.with_extension("record"));
         let mut etcdctl = format!("ETCDCTL_API=3 etcdctl --endpoints {}", t.cell.store.clients()[0]);
         // etcdctl ends what it prints with a line feed of its own.
         shell(&format!("{etcdctl} get {key} --print-value-only | head -c -1 > {}", record.display())).await?;
