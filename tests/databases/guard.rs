@@ -158,7 +158,8 @@ async fn a_lock_whose_process_is_another_by_now_keeps_no_postgres_from_starting(
     let mut other = lent(Path::new("sleep"), "KILL").arg("60").kill_on_drop(true).spawn()?;
     for lock in ["data/postmaster.pid", ".s.PGSQL.5432.lock"].map(|name| folder.join(name)) {
         let left = std::fs::read_to_string(&lock)?;
-        let (pid, rest) = other.id().zip(left.split_once('\n')).map(|(pid, lines)| (pid, lines.1)).context("no lock")?;
+        let (pid, rest) =
+            other.id().zip(left.split_once('\n')).map(|(pid, lines)| (pid, lines.1)).context("no lock")?;
         std::fs::write(lock, format!("{pid}\n{rest}"))?;
     }
     stand.order(Order::Start(None)).await?;

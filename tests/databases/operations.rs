@@ -76,11 +76,15 @@ async fn a_door_shows_a_renewed_certificate_and_no_write_fails() -> Result<()> {
         let mut rotate = Command::new(t.cell.ground.program("tidegate")?);
         output(rotate.args(["pki", "rotate", "--dir"]).arg(authority).arg(&new)).await?;
         let wanted = shell(&format!("openssl x509 -serial -noout < {}", new.display())).await?;
-        let shown = format!("openssl s_client -starttls postgres -connect {door} < /dev/null | openssl x509 -serial -noout");
+        let shown =
+            format!("openssl s_client -starttls postgres -connect {door} < /dev/null | openssl x509 -serial -noout");
         ensure!(shell(&shown).await? != wanted);
         give(&new)?;
         std::fs::rename(new, file)?;
-        until("the door shows it", PATIENCE, || async { (shell(&shown).await? == wanted).then_some(()).context("the old one") }).await?;
+        until("the door shows it", PATIENCE, || async {
+            (shell(&shown).await? == wanted).then_some(()).context("the old one")
+        })
+        .await?;
         t.undisturbed(SECOND).await
     })
     .await

@@ -7,7 +7,8 @@ use std::process::Output;
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Backend, Load, Stand, until};
 
-pub(crate) const POLICY: &str = "apiVersion: tidegate/v1\nkind: Policy\nname: residency\nspec:\n  files: [policy/test.rego]\n";
+pub(crate) const POLICY: &str =
+    "apiVersion: tidegate/v1\nkind: Policy\nname: residency\nspec:\n  files: [policy/test.rego]\n";
 pub(crate) const ALLOWS: &str = "package tidegate.residency\n\ndecision := {\"allow\": true, \"reason\": \"\"}\n";
 
 /// Rego text, and a word that the refusal must have.

@@ -87,7 +87,12 @@ const NEEDS: &[Need] = &[
         package: "postgresql",
         why: "tests kill the primaries of real databases",
     },
-    Need { name: "openssl", probe: &["openssl", "version"], package: "openssl", why: "tests look at a door's certificate with it" },
+    Need {
+        name: "openssl",
+        probe: &["openssl", "version"],
+        package: "openssl",
+        why: "tests look at a door's certificate with it",
+    },
     Need { name: "strace", probe: &["strace", "-V"], package: "strace", why: "tests stall a database's fsync with it" },
     Need {
         name: "python3",

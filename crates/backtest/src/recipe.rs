@@ -279,7 +279,8 @@ impl<'a> Cut<'a> {
 fn measured(mut case: Case, traces: &Traces) -> Case {
     let minds = |w: &Workload| w.rtt_max.or(w.rtt_mean_max).is_some() || w.latency_price.0 > 0;
     if case.economics().workloads.iter().any(minds) {
-        let made_up = "Round trips are not your probers': they are a file's, else 10 ms within an area and 100 ms beyond it.";
+        let made_up =
+            "Round trips are not your probers': they are a file's, else 10 ms within an area and 100 ms beyond it.";
         case.caveats.push(made_up.to_owned());
     }
     for (row, vantage) in case.rtts.iter_mut().zip(&case.fleet.vantages) {

@@ -151,7 +151,11 @@ impl Identity {
     /// Whole days until the certificate ends; negative once it has. None without one.
     #[must_use]
     pub fn days_left(&self) -> Option<i64> {
-        self.ends().into_iter().chain(self.other_ends().into_values()).min().map(|ends| (ends - now()).div_euclid(86_400))
+        self.ends()
+            .into_iter()
+            .chain(self.other_ends().into_values())
+            .min()
+            .map(|ends| (ends - now()).div_euclid(86_400))
     }
 
     /// From now on [`Self::days_left`] and the metrics count the certificate in this file too, as that `of` the store or a door.

@@ -55,7 +55,10 @@ fn files_are_read_as_spreadsheets_write_them() {
 fn files_of_one_name_stay_apart_and_one_without_any_spot_is_told() {
     let traces = read(&[("aws.csv", SPOT.1), ("below/aws.csv", "elapsed_s,a,b\n0,0,16\n600,0,16\n")]).unwrap();
     let said = backtest(&traces, &Options { need: 16, ..Options::default() }, &shipped(), &[]).unwrap().to_string();
-    assert!(said.contains("aws: NO SPOT") && said.contains("counts 16 machines") && !said.contains("below: NO"), "{said}");
+    assert!(
+        said.contains("aws: NO SPOT") && said.contains("counts 16 machines") && !said.contains("below: NO"),
+        "{said}"
+    );
     assert_eq!(traces.availability[1].name, "aws in below");
 }
 

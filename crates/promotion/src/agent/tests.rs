@@ -165,7 +165,11 @@ fn a_sign_of_life_counts_until_another_primary_serves() {
         agent.word(at(0)).alive
     };
     assert_eq!(after(Event::Called(call(5))), Some(Wall(9)));
-    assert_eq!(after(Event::Recorded(Standing { primary: None, ..standing(6) })), Some(Wall(9)), "the election needs it");
+    assert_eq!(
+        after(Event::Recorded(Standing { primary: None, ..standing(6) })),
+        Some(Wall(9)),
+        "the election needs it"
+    );
     assert_eq!(after(Event::Called(Call { alive: Some(Wall(2)), ..call(6) })), Some(Wall(2)), "another clock");
     assert_eq!(after(Event::Recorded(Standing { primary: Some(C), ..standing(7) })), None);
 }
