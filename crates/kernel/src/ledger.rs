@@ -436,6 +436,7 @@ fn endpoints_out(g: &Ground, splits: &[ClassSplit]) -> Vec<tidegate_domain::Endp
     let is = |i: usize, health: Health| g.health_of(i.into()) == health;
     let out = |i: &usize| before.binary_search(&(*i).into()).is_ok();
     let mut all: Vec<usize> = (0..f.endpoints.len())
+        .filter(|i| !is(*i, Health::Healthy))
         .filter(|i| {
             let e = &f.endpoints[*i];
             let place = g.place_of(e.service, e.region);

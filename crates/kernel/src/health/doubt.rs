@@ -5,9 +5,10 @@
 //! doubt is the electorate's word, and that of the edges whose requests still get there. What the edges alone call Down is
 //! not held: it is left by steps, as what errs is.
 
-use super::{Places, Seen, Session};
+use super::traffic::EdgeWord;
+use super::{Places, Session};
 use std::collections::BTreeMap;
-use tidegate_domain::{EndpointHealth, EndpointIx, Health, Jurisdiction, Mono, RegionIx, Scope, ServiceIx};
+use tidegate_domain::{Endpoint, EndpointHealth, EndpointIx, Health, Jurisdiction, Mono, Scope, ServiceIx};
 
 /// Where a mass action is at stake, or a large fleet must speak first.
 #[derive(Debug, Clone, Default)]
@@ -24,16 +25,17 @@ pub(super) struct Doubt {
 /// Measures what the Downs asked for would take from each service.
 pub(super) fn weigh(session: &Session<'_>, asked: &Places) -> Doubt {
     let fleet = session.fleet;
-    let count = session.seen.len();
-    if (0..count).all(|i| session.was_down(i) || !session.asked_down(i, asked)) {
+    let mut newly = session.stirred().filter(|i| !session.was_down(*i) && session.asked_down(*i, asked)).peekable();
+    if newly.peek().is_none() {
         return Doubt::default();
     }
     let mut losing = vec![false; fleet.services.len()];
+    newly.for_each(|i| losing[fleet.endpoints[i].service.at()] = true);
     // Of all places, and of the undrained alone: a drained place still serves until its drain is through, and is none of
     // what is left to serve from afterwards. More than half by either measure is a mass.
     let mut all = vec![[0_u128; 2]; fleet.services.len()];
     let mut lost = all.clone();
-    for (i, part) in serving_capacity(session).into_iter().enumerate() {
+    for (i, part) in serving_capacity(session, &losing) {
         let service = fleet.endpoints[i].service.at();
         let (was_down, asked) = (session.was_down(i), session.asked_down(i, asked));
         let recent = was_down && in_window(session, i);
@@ -41,7 +43,6 @@ pub(super) fn weigh(session: &Session<'_>, asked: &Places) -> Doubt {
             all[service][measure] += if !was_down || recent { weight } else { 0 };
             lost[service][measure] += if asked && (!was_down || recent) { weight } else { 0 };
         }
-        losing[service] |= asked && !was_down;
     }
     let over = |s: usize| (0..2).any(|measure| lost[s][measure] * 2 > all[s][measure]);
     let mass: Vec<bool> = (0..losing.len()).map(|s| losing[s] && over(s)).collect();
@@ -55,14 +56,15 @@ pub(super) fn weigh(session: &Session<'_>, asked: &Places) -> Doubt {
     Doubt { any, mass, regions, providers }
 }
 
-/// By endpoint: its part of its region's capacity, drained or not, and if it is not drained. Zero where no class of its
-/// service may be served, by the configuration or by policy. Where a service's regions declare no capacity, its
+/// The endpoints of `services`, each with its part of its region's capacity, drained or not, and if it is not drained. Zero where
+/// no class of its service may be served, by the configuration or by policy. Where a service's regions declare no capacity, its
 /// endpoints count alike.
-fn serving_capacity(session: &Session<'_>) -> Vec<[u64; 2]> {
+fn serving_capacity(session: &Session<'_>, services: &[bool]) -> Vec<(usize, [u64; 2])> {
     let (fleet, view) = (session.fleet, session.view);
     let width = fleet.regions.len();
     let mut siblings = vec![0_u64; fleet.services.len() * width];
-    for e in &fleet.endpoints {
+    let own: Vec<_> = fleet.endpoints.iter().enumerate().filter(|(_, e)| services[e.service.at()]).collect();
+    for (_, e) in &own {
         siblings[e.service.at() * width + e.region.at()] += 1;
     }
     let mut serves = vec![false; siblings.len()];
@@ -71,29 +73,27 @@ fn serving_capacity(session: &Session<'_>) -> Vec<[u64; 2]> {
         under.entry(region.jurisdiction).or_default().push(r);
     }
     for ((class, law, _), _) in session.mask.answers.iter().filter(|(_, answer)| answer.allow) {
-        let Some(class) = fleet.classes.get(class.at()).filter(|c| c.permitted.holds(*law)) else { continue };
+        let class = fleet.classes.get(class.at()).filter(|c| services[c.service.at()] && c.permitted.holds(*law));
+        let Some(class) = class else { continue };
         for r in under.get(law).into_iter().flatten() {
             serves[class.service.at() * width + r] = true;
         }
     }
-    let mut drained = vec![false; siblings.len()];
-    for d in view.intents.drains.iter().filter(|d| d.until.is_none_or(|u| u > view.wall)) {
-        let covered = |r: RegionIx| match d.scope {
-            Scope::Provider(p) => fleet.provider_of(r) == p,
-            Scope::Region(one) => one == r,
+    let drained = |e: &Endpoint| {
+        let covers = |scope: Scope| match scope {
+            Scope::Provider(p) => fleet.provider_of(e.region) == p,
+            Scope::Region(one) => one == e.region,
         };
-        for (at, drained) in drained.iter_mut().enumerate() {
-            let service = ServiceIx::from(at / width);
-            *drained |= d.service.is_none_or(|s| s == service) && covered(RegionIx::from(at % width));
-        }
-    }
-    let one = |e: &tidegate_domain::Endpoint| {
+        let mut drains = view.intents.drains.iter().filter(|d| d.until.is_none_or(|u| u > view.wall));
+        drains.any(|d| d.service.is_none_or(|s| s == e.service) && covers(d.scope))
+    };
+    let one = |(i, e): (usize, &Endpoint)| {
         let at = e.service.at() * width + e.region.at();
         let part = fleet.regions[e.region.at()].capacity.0 / siblings[at].max(1);
         let part = if serves[at] { part.max(1) } else { 0 };
-        [part, if drained[at] { 0 } else { part }]
+        (i, [part, if drained(e) { 0 } else { part }])
     };
-    fleet.endpoints.iter().map(one).collect()
+    own.into_iter().map(one).collect()
 }
 
 /// Since when endpoint `i` is remembered: as a Down of the window, or as one that waits.
@@ -110,31 +110,32 @@ pub(super) fn asked_since(session: &Session<'_>, i: usize) -> Mono {
 /// (`tests/crowd.rs`, `a_large_fleet_speaks_before_a_down_stands`). The edges' own requests need no such word.
 fn awaits_the_fleet(session: &Session<'_>, i: usize) -> bool {
     let (spoke, _) = session.crowd.spoke_on(session.fleet, session.region_of(i), asked_since(session, i));
-    !spoke && !session.was_down(i) && session.seen[i].edges.blamed != Some(Health::Down)
+    !spoke && !session.was_down(i) && session.edges[i].blamed != Some(Health::Down)
 }
 fn in_window(session: &Session<'_>, i: usize) -> bool {
     remembered(session, i).is_some_and(|at| session.now <= at + session.fleet.rules.doubt_window)
 }
 
 impl Doubt {
-    /// All as seen, but that a mass loss takes nothing by the edges' word alone: what they call Down there is Degraded. None: there
+    /// What the edges say, but that a mass loss takes nothing by the edges' word alone: what they call Down there is Degraded. None: there
     /// is no such thing.
     ///
     /// INVARIANT: no endpoint becomes Down by the edges' word alone where more than half of its service would be
     /// (`tests/traffic.rs`, `most_of_a_service_is_never_taken_at_once_by_the_edges_word`).
-    pub(super) fn eased(&self, session: &Session<'_>) -> Option<Vec<Seen>> {
+    pub(super) fn eased(&self, session: &Session<'_>) -> Option<Vec<EdgeWord>> {
         if !self.mass.contains(&true) {
             return None;
         }
-        let one = |i: usize| {
-            let seen = &session.seen[i];
+        let mut words: Option<Vec<EdgeWord>> = None;
+        for i in session.stirred() {
             let new = self.is_mass(session.fleet.endpoints[i].service) && !session.was_down(i);
-            let edges = seen.edges.eased().filter(|_| new && !seen.count.outside_region.is_strong())?;
-            Some(Seen::of(session.fleet, seen.count, edges, &session.was(i), session.now))
-        };
-        let eased: Vec<Option<Seen>> = (0..session.seen.len()).map(one).collect();
-        let any = eased.iter().any(Option::is_some);
-        any.then(|| eased.into_iter().zip(&session.seen).map(|(new, old)| new.unwrap_or(*old)).collect())
+            if let Some(eased) =
+                session.edges[i].eased().filter(|_| new && !session.counts[i].outside_region.is_strong())
+            {
+                words.get_or_insert_with(|| session.edges.to_vec())[i] = eased;
+            }
+        }
+        words
     }
     fn is_mass(&self, service: ServiceIx) -> bool {
         self.mass.get(service.at()).copied().unwrap_or(false)
@@ -154,8 +155,8 @@ impl Doubt {
     pub(super) fn withholds(&self, session: &Session<'_>, i: usize) -> bool {
         let in_doubt = self.is_mass(session.fleet.endpoints[i].service)
             && !session.was_down(i)
-            && !(session.seen[i].count.outside_region.is_strong()
-                && session.seen[i].edges.admits_down
+            && !(session.counts[i].outside_region.is_strong()
+                && session.edges[i].admits_down
                 && self.is_ripe(session, i));
         in_doubt || awaits_the_fleet(session, i)
     }
@@ -173,8 +174,8 @@ impl Doubt {
         let mut earlier = |at: Mono| wake = Some(wake.map_or(at, |w| w.min(at)));
         let mut waiting = vec![false; session.fleet.services.len()];
         let mut overdue = waiting.clone();
-        for (i, stands) in stands.iter().enumerate() {
-            let is_down = stands.health == Health::Down;
+        for i in session.stirred() {
+            let is_down = stands[i].health == Health::Down;
             let service = session.fleet.endpoints[i].service.at();
             if is_down && session.was_down(i) {
                 if in_window(session, i) {

@@ -33,6 +33,7 @@ pub(super) fn never_judged(health: &EndpointHealth) -> bool {
 }
 
 /// The table of one endpoint: (what stood, what a quorum finds) → what stands.
+#[inline]
 pub(super) fn step(was: &EndpointHealth, finding: Finding, now: Mono, up_after: Millis) -> Step {
     let unknown = |since: Mono| was.health == Health::Unknown && was.well_since == Some(since);
     let was_well = was.health == Health::Healthy || unknown(PRESUMED_WELL);

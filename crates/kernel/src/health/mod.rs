@@ -14,6 +14,7 @@ mod memory;
 mod outliers;
 mod partition;
 mod paths;
+mod stirred;
 mod tellable;
 #[cfg(test)]
 mod tests;
@@ -29,7 +30,8 @@ use electorate::{Bench, Count, Finding};
 use evidence::Sights;
 pub(crate) use memory::PRESUMED_WELL;
 pub use memory::REGION_DOWN_PERCENT;
-use memory::{Census, Step};
+use memory::Step;
+use stirred::Stirred;
 use tidegate_domain::{
     Accused, ApiTrouble, Blame, ClassIx, CutOff, EndpointHealth, EndpointIx, Fleet, Followed, Health, Mask, Mono,
     Outlier, Partition, PathFailure, ProviderIx, RegionIx, ServiceIx, State, SuspectedPath, Unheard, Verdict, View,
@@ -183,8 +185,9 @@ pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: 
     let (blamed, blame_wake) = traffic::judge(fleet, &sums, &counts, before, (&followed, now));
     let (outliers, outlier_wake) = outliers::judge(fleet, (&sums, &single), &counts, before, now);
     let blames = traffic::by_endpoint(fleet, (&blamed, &outliers), (&sums, &single));
-    let seen = look(fleet, &counts, &blames, before, now);
-    let ask = Session { fleet, mask, view, before, now, crowd: &crowd, seen, eased: false };
+    let stirred = Stirred::of(fleet, &counts, &blames, before, now);
+    let (counts, edges) = (counts.as_slice(), blames.as_slice());
+    let ask = Session { fleet, mask, view, before, now, crowd: &crowd, counts, edges, stirred: &stirred, eased: false };
     let mut judged = one_look(&ask);
     // What a verdict's own standing changes (a place that no longer holds, a Down that is no longer new) takes effect
     // at once and not with the next cycle: INVARIANT: judging again finds the same (`judging_again_changes_nothing`).
@@ -202,11 +205,11 @@ pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: 
             recent_downs: judged.recent_downs,
             ..State::default()
         };
-        judged = one_look(&Session { before: &memory, seen: look(fleet, &counts, &blames, &memory, now), ..ask });
+        judged = one_look(&Session { before: &memory, ..ask });
         known = (&memory.endpoints, &memory.regions, &memory.providers, &memory.recent_downs);
     }
     judged.cut_off = cut_off;
-    let sights = Sights::of(fleet, &benches, &counts);
+    let sights = Sights::of(fleet, &benches, counts);
     let (paths, suspected, paths_wake) = paths::judge(fleet, &benches, &sights, &crowd, before, (&judged.regions, now));
     let (apis, apis_wake) = api::judge(fleet, view, &roll, before, now);
     (judged.paths, judged.suspected_paths, judged.blamed, judged.apis) = (paths, suspected, blamed, apis);
@@ -215,7 +218,7 @@ pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: 
         (partition, crowd.unheard, followed, outliers);
     let wakes = [stale_at, cut_wake, paths_wake, blame_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
     judged.wake = judged.wake.into_iter().chain(wakes.into_iter().flatten()).min();
-    judged.verdicts = evidence::verdicts(fleet, &benches, &counts, &sights, &judged);
+    judged.verdicts = evidence::verdicts(fleet, &benches, counts, &sights, &judged);
     (judged.all_down, judged.out_of_sight) = lost(fleet, &judged.endpoints, &judged.regions);
     judged
 }
@@ -225,26 +228,27 @@ const LOOKS_MAX: usize = 7;
 
 /// From the counted votes and what stood before to what stands; verdicts and all-down are left to the caller.
 fn one_look(session: &Session<'_>) -> Judgement {
-    let Some(same) = session.as_before() else { return full_look(session) };
-    debug_assert_eq!(same, full_look(session));
-    same
+    let found = look(session);
+    debug_assert_eq!(found, look(&Session { stirred: &Stirred::all(session.fleet), ..*session }));
+    found
 }
 
-fn full_look(session: &Session<'_>) -> Judgement {
+fn look(session: &Session<'_>) -> Judgement {
     let Session { fleet, before, now, .. } = *session;
     let asked = session.places(|i| session.as_seen(i));
     let doubt = doubt::weigh(session, &asked);
-    if let Some(seen) = doubt.eased(session) {
-        return one_look(&Session { seen, eased: true, ..*session });
+    if let Some(edges) = doubt.eased(session) {
+        return look(&Session { edges: &edges, eased: true, ..*session });
     }
     let stands = if doubt.any { session.places(|i| session.beyond_doubt(i, &doubt)) } else { asked.clone() };
 
-    let endpoints: Vec<EndpointHealth> = (0..session.seen.len()).map(|i| session.settle(i, &stands, &doubt)).collect();
+    let mut endpoints = before.endpoints.clone();
+    endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
+    session.stirred().for_each(|i| endpoints[i] = session.settle(i, &stands, &doubt));
     let (recent_downs, doubted, doubt_wake) = doubt.remember(session, &asked, &endpoints);
-    let regions = session.since(&stands.regions, &before.regions, |e| fleet.endpoints[e].region.at());
-    let providers =
-        session.since(&stands.providers, &before.providers, |e| fleet.provider_of(fleet.endpoints[e].region).at());
-    let steps = session.seen.iter().filter_map(|s| s.step.wake);
+    let regions = session.since(&stands.regions, &before.regions, RegionIx::at);
+    let providers = session.since(&stands.providers, &before.providers, |r| fleet.provider_of(r).at());
+    let steps = session.stirred().filter_map(|i| session.seen(i).step.wake);
     let wake = steps.chain(doubt_wake).filter(|w| *w > now).min();
     let (verdicts, all_down, out_of_sight) = (Vec::new(), Vec::new(), Vec::new());
     let (cut_off, paths, blamed, apis) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -289,7 +293,10 @@ struct Session<'a> {
     now: Mono,
     crowd: &'a Crowd,
     /// By endpoint.
-    seen: Vec<Seen>,
+    counts: &'a [Count],
+    /// By endpoint.
+    edges: &'a [EdgeWord],
+    stirred: &'a Stirred,
     /// Some of them count as Degraded only because more than half of their service would else be Down.
     eased: bool,
 }
@@ -301,15 +308,8 @@ struct Places {
     providers: Vec<Health>,
 }
 
-fn look(fleet: &Fleet, counts: &[Count], edges: &[EdgeWord], before: &State, now: Mono) -> Vec<Seen> {
-    let one = |(i, count): (usize, &Count)| {
-        let was = before.endpoints.get(i).copied().unwrap_or_default();
-        Seen::of(fleet, *count, edges[i], &was, now)
-    };
-    counts.iter().enumerate().map(one).collect()
-}
-
 impl Seen {
+    #[inline]
     fn of(fleet: &Fleet, count: Count, edges: EdgeWord, was: &EndpointHealth, now: Mono) -> Self {
         let finding = traffic::worse(count.outside_region, edges);
         let mut step = memory::step(was, finding, now, fleet.rules.up_after);
@@ -322,23 +322,12 @@ impl Seen {
 }
 
 impl Session<'_> {
-    /// What stood, where all was well and is seen so again: nearly every cycle, and five passes over the endpoints less.
-    fn as_before(&self) -> Option<Judgement> {
-        let State { endpoints, regions, providers, recent_downs, .. } = self.before;
-        let whole = [endpoints.len(), regions.len(), providers.len()]
-            == [self.seen.len(), self.fleet.regions.len(), self.fleet.providers.len()];
-        let stays = |(Seen { count, step, .. }, was): (&Seen, &EndpointHealth)| {
-            let waits = step.well_since.or(step.wake).or(was.well_since).is_some();
-            count.all_well && [step.health, was.health] == [Health::Healthy; 2] && !waits
-        };
-        let calm =
-            whole && recent_downs.is_empty() && regions.iter().chain(providers).all(|place| place.0 == Health::Healthy);
-        (calm && self.seen.iter().zip(endpoints).all(stays)).then(|| Judgement {
-            endpoints: endpoints.clone(),
-            regions: regions.clone(),
-            providers: providers.clone(),
-            ..Judgement::default()
-        })
+    fn stirred(&self) -> impl Iterator<Item = usize> {
+        self.stirred.endpoints.iter().copied()
+    }
+    #[inline]
+    fn seen(&self, i: usize) -> Seen {
+        Seen::of(self.fleet, self.counts[i], self.edges[i], &self.was(i), self.now)
     }
     fn was(&self, i: usize) -> EndpointHealth {
         self.before.endpoints.get(i).copied().unwrap_or_default()
@@ -358,7 +347,7 @@ impl Session<'_> {
 
     /// How endpoint `i` counts when its region, and when its provider is accused, before any doubt.
     fn as_seen(&self, i: usize) -> (Health, Health) {
-        let s = &self.seen[i];
+        let s = self.seen(i);
         // The edges' word is about one service: a place falls by the electorate alone, also while what the edges took out
         // is on its way up again. Of a single endpoint it says nothing about the place at all.
         let own = match s.step.health {
@@ -390,7 +379,7 @@ impl Session<'_> {
     /// where a mass action is at stake only beyond doubt.
     fn beyond_doubt(&self, i: usize, doubt: &doubt::Doubt) -> (Health, Health) {
         let (own, for_provider) = self.as_seen(i);
-        let (r, s) = (self.region_of(i), &self.seen[i]);
+        let (r, s) = (self.region_of(i), self.seen(i));
         let p = self.fleet.provider_of(r);
         let ripe = doubt.is_ripe(self, i);
         let admitted = ripe && s.edges.admits_down;
@@ -412,10 +401,9 @@ impl Session<'_> {
     /// The places' health, each endpoint counted as `counts` says for (its region, its provider).
     fn places(&self, counts: impl Fn(usize) -> (Health, Health)) -> Places {
         let fleet = self.fleet;
-        let mut own = vec![Census::default(); fleet.regions.len()];
-        let mut for_provider = own.clone();
-        for (i, e) in fleet.endpoints.iter().enumerate() {
-            let (a, b) = counts(i);
+        let (mut own, mut for_provider) = (self.stirred.calm.clone(), self.stirred.calm.clone());
+        for i in self.stirred() {
+            let (e, (a, b)) = (&fleet.endpoints[i], counts(i));
             // A machine that was given notice says nothing of its place when it goes.
             if (a, b) != (Health::Healthy, Health::Healthy) && self.view.weighed.is_evicted(i.into()) {
                 continue;
@@ -438,12 +426,12 @@ impl Session<'_> {
 
     /// Whether endpoint `i` is Down by its own votes or its place's under `places`, before any doubt.
     fn asked_down(&self, i: usize, places: &Places) -> bool {
-        self.seen[i].step.health == Health::Down || places.regions[self.region_of(i).at()] == Health::Down
+        self.seen(i).step.health == Health::Down || places.regions[self.region_of(i).at()] == Health::Down
     }
 
     /// What stands for endpoint `i` from now on.
     fn settle(&self, i: usize, stands: &Places, doubt: &doubt::Doubt) -> EndpointHealth {
-        let (was, seen) = (self.was(i), &self.seen[i]);
+        let (was, seen) = (self.was(i), self.seen(i));
         let mut step = seen.step;
         if step.health == Health::Down && doubt.withholds(self, i) {
             step = memory::step(&was, Finding::Open, self.now, self.fleet.rules.up_after);
@@ -461,18 +449,21 @@ impl Session<'_> {
         }
     }
 
-    /// Adds since when to the health of places; `place_of` gives the place of an endpoint.
+    /// Adds since when to the health of places; `place_of` gives the place of a region.
     fn since(
         &self,
         healths: &[Health],
         before: &[(Health, Mono)],
-        place_of: impl Fn(usize) -> usize,
+        place_of: impl Fn(RegionIx) -> usize,
     ) -> Vec<(Health, Mono)> {
         let mut bears = vec![false; healths.len()];
-        let mut judged = vec![false; healths.len()];
-        for i in 0..self.seen.len() {
-            bears[place_of(i)] = true;
-            judged[place_of(i)] |= !memory::unjudged(&self.was(i));
+        let calm = self.stirred.calm.iter().enumerate().filter(|(_, calm)| calm.all > 0);
+        calm.for_each(|(region, _)| bears[place_of(region.into())] = true);
+        let mut judged = bears.clone();
+        for i in self.stirred() {
+            let place = place_of(self.region_of(i));
+            bears[place] = true;
+            judged[place] |= !memory::unjudged(&self.was(i));
         }
         let one = |(i, health): (usize, &Health)| match before.get(i) {
             Some((was, since)) if was == health && (judged[i] || !bears[i]) => (*health, *since),

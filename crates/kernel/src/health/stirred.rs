@@ -1,0 +1,58 @@
+//! Which endpoints a judgement has to look at. Nearly all were well and are seen so again: they are only counted.
+//!
+//! INVARIANT: a look at these alone finds what a look at all finds. Every judgement of a build with debug assertions takes both.
+
+use super::Seen;
+use super::electorate::Count;
+use super::memory::{Census, Step, enough};
+use super::traffic::EdgeWord;
+use tidegate_domain::{Fleet, Health, Mono, State};
+
+/// The endpoints whose verdict may change, and the others by region.
+#[derive(Debug)]
+pub(super) struct Stirred {
+    /// By rising index.
+    pub(super) endpoints: Vec<usize>,
+    /// By region: those that stay Healthy, whatever becomes of the others.
+    pub(super) calm: Vec<Census>,
+}
+
+impl Stirred {
+    /// Every endpoint.
+    pub(super) fn all(fleet: &Fleet) -> Self {
+        Self::but(fleet, |_| false)
+    }
+
+    /// `counts` and `edges` are by endpoint.
+    pub(super) fn of(fleet: &Fleet, counts: &[Count], edges: &[EdgeWord], before: &State, now: Mono) -> Self {
+        let well = Step { health: Health::Healthy, well_since: None, wake: None };
+        let is_calm = |i: usize| {
+            let was = before.endpoints.get(i).filter(|was| was.health == Health::Healthy && was.well_since.is_none());
+            counts[i].all_well && was.is_some_and(|was| Seen::of(fleet, counts[i], edges[i], was, now).step == well)
+        };
+        let own = Self::but(fleet, is_calm);
+        let mut stirred = vec![0; fleet.regions.len()];
+        own.endpoints.iter().for_each(|i| stirred[fleet.endpoints[*i].region.at()] += 1);
+        // A region that falls takes its calm endpoints along, and may take its provider's.
+        let mut shaken = vec![false; fleet.providers.len()];
+        for ((region, calm), stirred) in fleet.regions.iter().zip(&own.calm).zip(stirred) {
+            shaken[region.provider.at()] |= enough(stirred, stirred + calm.all);
+        }
+        if fleet.regions.iter().zip(&own.calm).all(|(region, calm)| calm.all == 0 || !shaken[region.provider.at()]) {
+            return own;
+        }
+        Self::but(fleet, |i| !shaken[fleet.provider_of(fleet.endpoints[i].region).at()] && is_calm(i))
+    }
+
+    fn but(fleet: &Fleet, is_calm: impl Fn(usize) -> bool) -> Self {
+        let (mut endpoints, mut calm) = (Vec::new(), vec![Census::default(); fleet.regions.len()]);
+        for (i, e) in fleet.endpoints.iter().enumerate() {
+            if is_calm(i) {
+                calm[e.region.at()].add(e.service, Health::Healthy);
+            } else {
+                endpoints.push(i);
+            }
+        }
+        Self { endpoints, calm }
+    }
+}
