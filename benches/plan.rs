@@ -17,8 +17,8 @@ use std::sync::Arc;
 use support::{all_well, allow_all, at, dead_providers, large, large_and_plain, payroll, provider, rps, view_of};
 use tidegate_config::{DEFAULT_POLICY, example_payroll, load_documents};
 use tidegate_domain::{
-    Books, Bps, CycleInput, Economics, Figure, Fleet, Millis, PicoDollars, Pool, Quote, State, TargetState, View, Wall,
-    Workload,
+    Books, Bps, Check, CycleInput, Economics, Figure, Fleet, Millis, PicoDollars, Pool, Quote, State, TargetState,
+    View, Wall, Workload,
 };
 use tidegate_kernel::weigh::{Scene, weigh};
 use tidegate_kernel::{authorize, cycle};
@@ -94,9 +94,13 @@ fn cases(most: usize) -> Result<Vec<Case>> {
         let texts = vec![("residency.rego".to_owned(), DEFAULT_POLICY.to_owned())];
         Bundle::compile(black_box(texts)).is_ok_and(|bundle| bundle.mask(&fleet, None).faults.is_empty())
     };
+    // The most that a configuration may hold.
+    let loadable = Check::TARGETS_MAX / 30;
     Ok(vec![
         ("payroll", planned(input(payroll(), well))),
         ("payroll.provider_down", planned(input(payroll(), aws_dead))),
+        ("endpoints_4000.one_verdict", planned(input(large_and_plain(loadable, 30), first_fails))),
+        ("endpoints_4000.one_price", Box::new(one_price(large_and_plain(loadable, 30)))),
         ("services_1000_regions_30", planned(input(large(1_000, 30, 2), well))),
         ("services_1000_regions_30.provider_down", planned(input(large(1_000, 30, 2), first_dead))),
         ("services_10000_regions_30", planned(input(large_and_plain(most, 30), well))),
