@@ -7,6 +7,7 @@ use super::folder::{Folder, LED, Leader, STANDBY, remove};
 use super::seals::write;
 use super::sql::{Recovery, Sql, lsn};
 use crate::clock;
+use crate::guard::{LOCK, free_dead_lock};
 use std::io::{self, Error};
 use tidegate_domain::Position;
 use tokio::process::Command;
@@ -165,6 +166,7 @@ impl Folder {
         }
         // A single user is no standby. What it writes is taken back with the rest.
         remove(&self.data.join(STANDBY))?;
+        free_dead_lock(&self.data.join(LOCK));
         run(self.program("postgres").args(["--single", "-D"]).arg(&self.data).arg("template1")).await.map(drop)
     }
 

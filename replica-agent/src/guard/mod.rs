@@ -9,6 +9,7 @@ mod tests;
 mod words;
 
 pub use processes::{Cluster, exec, reload};
+pub(crate) use processes::{LOCK, free_dead_lock};
 pub use words::{News, Order};
 
 use crate::clock;

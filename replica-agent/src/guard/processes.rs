@@ -14,6 +14,8 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
+/// In the data folder: names the process that the others follow.
+pub(crate) const LOCK: &str = "postmaster.pid";
 /// Between two looks at what still runs.
 const LOOK: Duration = Duration::from_millis(5);
 /// For an orderly end, when people stop the guard.
@@ -35,13 +37,8 @@ pub struct Cluster {
 impl Cluster {
     /// Starts it, reachable by its unix socket alone, whatever its configuration says.
     pub(super) fn start(&self) -> io::Result<Child> {
-        for lock in [self.data.join("postmaster.pid"), self.run.join(".s.PGSQL.5432.lock")] {
-            if holder(&lock).is_some_and(is_no_postgres) {
-                tracing::info!(lock = %lock.display(), "the process that this file names is no PostgreSQL any more");
-                // where it stays, PostgreSQL says so
-                let _ = std::fs::remove_file(lock);
-            }
-        }
+        free_dead_lock(&self.data.join(LOCK));
+        free_dead_lock(&self.run.join(".s.PGSQL.5432.lock"));
         let mut command = Command::new(&self.own);
         command
             .arg("exec")
@@ -94,8 +91,17 @@ fn holder(lock: &Path) -> Option<Pid> {
     std::fs::read_to_string(lock).ok()?.lines().next()?.trim().parse().ok().map(Pid::from_raw)
 }
 
-/// It has ended and nobody has collected it, or its id is another program's by now. PostgreSQL asks only whether its user has a process
-/// of that id, and would never start: in a container without an init, or after a boot that gave the id to the agent.
+/// Removes a lock file whose process is no PostgreSQL any more. PostgreSQL asks only whether its user has a process of that id, and
+/// would never start: in a container without an init, or after a boot that gave the id to the agent.
+pub(crate) fn free_dead_lock(lock: &Path) {
+    if holder(lock).is_some_and(is_no_postgres) {
+        tracing::info!(lock = %lock.display(), "the process that this file names is no PostgreSQL any more");
+        // where it stays, PostgreSQL says so
+        let _ = std::fs::remove_file(lock);
+    }
+}
+
+/// It has ended and nobody has collected it, or its id is another program's by now.
 fn is_no_postgres(pid: Pid) -> bool {
     // `PID (NAME) STATE …`, by proc(5)
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
@@ -105,7 +111,7 @@ fn is_no_postgres(pid: Pid) -> bool {
 
 /// Tells the one that the others follow.
 fn signal(data: &Path, signal: Signal) {
-    let first = holder(&data.join("postmaster.pid"));
+    let first = holder(&data.join(LOCK));
     // An old file may name a process that is another's by now.
     if let Some(first) = first.filter(|pid| processes(data).contains(pid)) {
         // it may have ended just now
