@@ -237,7 +237,7 @@ impl Etcd {
     }
     /// Lets member `i` stand still (SIGSTOP): its connections stay open and nothing answers.
     pub fn freeze(&self, i: usize) {
-        self.signal(i, Signal::SIGSTOP);
+        self.members[i].running.iter().for_each(Running::freeze);
     }
     /// Lets it go on.
     pub fn thaw(&self, i: usize) {

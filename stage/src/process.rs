@@ -79,6 +79,20 @@ impl Running {
             let _ = kill(Pid::from_raw(pid), signal);
         }
     }
+    /// SIGSTOP, and waits a second at most until each of its threads stands: they run on until one has taken the signal.
+    pub(crate) fn freeze(&self) {
+        self.signal(Signal::SIGSTOP);
+        let Some(pid) = self.child.id() else { return };
+        let runs = |task: std::fs::DirEntry| {
+            std::fs::read_to_string(task.path().join("stat")).is_ok_and(|stat| !stat.contains(") T "))
+        };
+        for _ in 0..1_000 {
+            if !std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().any(runs) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
     /// Kills it and waits for its end.
     pub async fn kill(&mut self) {
         self.signal(Signal::SIGCONT);

@@ -11,7 +11,7 @@ use tidegate_domain::{Epoch, Incarnation, MemberId, Members, Millis, Stamp, Sync
 use tidegate_kernel::promote::Times;
 use tidegate_promotion::agent::{self, Agent, Door, Lease};
 use tidegate_stage::databases::postgres::connect;
-use tidegate_stage::databases::{Postgres, bin, left_out};
+use tidegate_stage::databases::{PATIENCE, Postgres, bin, left_out};
 use tokio_postgres::{Client, Config, NoTls};
 
 struct Stand {
@@ -64,15 +64,16 @@ async fn statements_large_answers_and_cancels_pass_the_gate() -> Result<()> {
     let rows = client.query("select n, filling from t order by n", &[]).await?;
     assert_eq!((rows.len(), rows[19_999].get::<_, i32>(0)), (20_000, 20_000), "20 MB in order");
     let cancel = client.cancel_token();
-    let asleep = tokio::spawn(async move { (client.batch_execute("select pg_sleep(60)").await, client) });
+    let asleep = tokio::spawn(async move { client.batch_execute("select pg_sleep(60)").await });
     let watcher = stand.postgres.client().await?;
     let sleeps = "select 1 from pg_stat_activity where wait_event = 'PgSleep'";
     while watcher.query(sleeps, &[]).await?.is_empty() {
         tokio::task::yield_now().await;
     }
     cancel.cancel_query(NoTls).await?;
-    let (cancelled, client) = asleep.await?;
-    assert_eq!(cancelled.unwrap_err().code().context("a code")?.code(), "57014");
+    assert_eq!(asleep.await?.unwrap_err().code().context("a code")?.code(), "57014");
+    // A cancel is two signals, and the second may come late.
+    let client = stand.client().await?;
     // The statement is under way when the lease is dropped: its client is not told that it was kept.
     stand.agent.lease = None;
     let write = client.batch_execute("insert into t values (0); select pg_sleep(60)");
@@ -83,7 +84,7 @@ async fn statements_large_answers_and_cancels_pass_the_gate() -> Result<()> {
         stand.desk.show(&stand.agent);
         anyhow::Ok(())
     };
-    let (write, cut) = tokio::join!(write, cut);
+    let (write, cut) = tokio::time::timeout(PATIENCE, async { tokio::join!(write, cut) }).await?;
     cut?;
     assert_eq!(write.unwrap_err().code().context("a code")?.code(), "57P01");
     Ok(())
@@ -110,7 +111,7 @@ async fn a_commit_whose_wait_for_standbys_is_cancelled_is_no_success() -> Result
         client.cancel_token().cancel_query(NoTls).await
     };
     let both = async { tokio::join!(write, cancel) };
-    let (write, cancel) = tokio::time::timeout(tidegate_stage::databases::PATIENCE, both).await?;
+    let (write, cancel) = tokio::time::timeout(PATIENCE, both).await?;
     cancel?;
     assert_eq!(write.unwrap_err().code().context("a code")?.code(), "08007");
     Ok(())

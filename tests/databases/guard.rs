@@ -1,5 +1,6 @@
 //! The guard with a real PostgreSQL, and with an agent that the test plays.
 
+use crate::trial::CELLS;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -9,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Millis, Mono};
-use tidegate_stage::databases::postgres::{connect, init, lent, processes, signal_all};
+use tidegate_stage::databases::postgres::{alone, connect, init, lent, processes, signal_all};
 use tidegate_stage::databases::{Ground, Host, Running, bin, left_out, until};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
@@ -34,6 +35,8 @@ impl Stand {
         let ground = Ground::on_loopback()?;
         init(&ground.folder().join("data")).await?;
         let data = ground.folder().join("data");
+        // No signal ends a process that waits for the disk, and the guard's time is what is measured.
+        alone(&data, "alter system set fsync = off").await?;
         let args = [
             Path::new("guard"),
             Path::new("--data"),
@@ -83,6 +86,7 @@ impl Stand {
 
 #[tokio::test]
 async fn a_primary_is_stopped_within_half_a_second_once_its_agent_is_silent() -> Result<()> {
+    let _quiet = CELLS.acquire_many(2).await?;
     let Some(mut stand) = Stand::new().await? else { return Ok(()) };
     stand.order(Order::Start(Some(clock::now() + Millis(300)))).await?;
     assert_eq!([stand.news().await?, stand.news().await?], [News::Runs, News::Stopped]);
@@ -106,6 +110,7 @@ async fn a_primary_is_stopped_within_half_a_second_once_its_agent_is_silent() ->
 
 #[tokio::test]
 async fn a_process_that_stands_still_is_killed() -> Result<()> {
+    let _quiet = CELLS.acquire_many(2).await?;
     let Some(mut stand) = Stand::new().await? else { return Ok(()) };
     stand.order(Order::Start(None)).await?;
     assert_eq!(stand.news().await?, News::Runs);

@@ -2,6 +2,8 @@
 
 use crate::trial::{CELLS, SECOND, Trial};
 use anyhow::{Result, ensure};
+use std::time::Instant;
+use tidegate_api::ReplicaLine;
 use tidegate_stage::databases::postgres::{give, init};
 use tidegate_stage::databases::{DATABASE, EUROPE, Ground, MACHINE, PATIENCE, Plan, left_out, until};
 use tidegate_stage::disk::SmallDisk;
@@ -24,10 +26,14 @@ async fn a_standby_that_is_behind_or_has_another_history_is_refused() -> Result<
         t.cell.wait_for("the standby is missed", |line| line.members[standby].health == "down").await?;
         t.cell.members[standby].start()?;
         t.cell.wait_for("the standby is back", |line| line.members[standby].health == "healthy").await?;
-        t.blocked("lacks the last").await?;
-
         // Its agent answers before its PostgreSQL has recovered.
         let superuser = until("the standby serves", PATIENCE, || t.cell.members[standby].superuser()).await?;
+        let serves = Instant::now();
+        let since = |ms: u64| u128::from(ms) < serves.elapsed().as_millis();
+        let heard = |m: &ReplicaLine| m.runs == "standby" && m.heard_ms.is_some_and(since);
+        t.cell.wait_for("it has said anew how far it is", |line| heard(&line.members[standby])).await?;
+        t.blocked("lacks the last").await?;
+
         superuser.batch_execute("select pg_promote()").await?;
         t.cell.members[standby].stop().await;
         t.cell.members[standby].start()?;

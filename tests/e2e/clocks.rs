@@ -27,16 +27,15 @@ async fn a_prober_whose_clock_is_off_is_named() -> Result<()> {
     if !stand.restart_prober_ahead(1, 900)? {
         return Ok(());
     }
-    let found = until("the clock that is off is named", PATIENCE, || async {
+    // A greeting that is long on its way tells less, and the next comes half a minute later.
+    until("the clock that is off is named", 3 * PATIENCE, || async {
         let (grade, found) = clocks(&stand).await?;
-        ensure!(grade == "warning", "{grade}: {found}");
-        Ok(found)
+        // The rest of the sentence may name any of the others: theirs is the same clock.
+        let ms = found.strip_prefix("two-1 is ").and_then(|rest| rest.split_once(" ms ahead of "));
+        ensure!(grade == "warning" && matches!(ms.map(|(ms, _)| ms.parse()), Some(Ok(600..=901))), "{grade}: {found}");
+        Ok(())
     })
     .await?;
-    // The rest of the sentence may name any of the others: theirs is the same clock.
-    let ms =
-        found.strip_prefix("two-1 is ").and_then(|rest| rest.split_once(" ms ahead of ")).map(|(ms, _)| ms.parse());
-    ensure!(matches!(ms, Some(Ok(600..=901))), "{found}");
     let version = stand.tidegate(&["version"])?;
     ensure!(version.lines().any(|l| l.starts_with("probers")) && !version.contains("more than one"), "{version}");
     stand.probers[1].kill_nine()?;

@@ -116,7 +116,7 @@ async fn an_etcd_that_is_emptied_under_its_servers_is_filled_with_what_stood() -
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emptied_etcd_brings_no_configuration_of_before_back() -> Result<()> {
-    let Some(remote) = Remote::start().await? else { return Ok(()) };
+    let Some(remote) = Remote::beside(None).await? else { return Ok(()) };
     let stand = Stand::on_store(Path::new(&remote.etcd.place("/emptied"))).await?;
     let first = stand.status().await?;
     fs::create_dir_all(stand.file("fleet/policy"))?;

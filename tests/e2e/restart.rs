@@ -61,12 +61,26 @@ async fn a_killed_prober_changes_no_verdict() -> Result<()> {
     Ok(())
 }
 
+/// Of an edge's state on its disk, behind two lines.
+#[derive(prost::Message)]
+struct Kept {
+    #[prost(uint64, tag = "3")]
+    generation: u64,
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_restarted_without_any_server_serves_from_its_disk() -> Result<()> {
     let mut stand = Stand::start().await?;
     let mut edge = stand.edge().await?;
     stand.tidegate(&["drain", "one", "--reason", "practice", "--wait", "--grace", "100ms", "--timeout", "30s"])?;
     let before = stand.splits().await?;
+    until("the edge has it on its disk, which comes after its word", PATIENCE, || async {
+        let file = std::fs::read(stand.file("state-edge-1/last-known-good"))?;
+        let kept = <Kept as prost::Message>::decode(file.splitn(3, |b| *b == b'\n').nth(2).unwrap_or_default())?;
+        ensure!(kept.generation >= before.generation, "{kept:?}");
+        Ok(())
+    })
+    .await?;
     stand.server.kill_nine()?;
     edge.process.kill_nine()?;
     edge.restart()?;

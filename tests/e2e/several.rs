@@ -32,6 +32,14 @@ async fn a_killed_driver_is_replaced_and_no_request_notices() -> Result<()> {
     stand.server.kill_nine()?;
     let began = Instant::now();
     let (next, took) = taken_over(&stand, began).await?;
+    let name = stand.driver_at(next).await?.name;
+    until("all know who drives", PATIENCE, || async {
+        for other in &stand.others {
+            ensure!(stand.driver_at(other.api).await?.name == name);
+        }
+        Ok(())
+    })
+    .await?;
     // The first name in the list is dead, the next may follow: the order finds the one that drives.
     let asked = stand.cli(&["drain", "two", "--dry-run", "--reason", "is anybody there"])?;
     ensure!(asked.status.code() == Some(3), "changes are pending: {}", String::from_utf8_lossy(&asked.stderr));

@@ -187,7 +187,7 @@ async fn two_versions_run_one_control_plane_and_no_request_notices() -> Result<(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_store_is_brought_up_after_a_backup_and_not_while_an_older_server_lives() -> Result<()> {
-    let Some(remote) = Remote::start().await? else { return Ok(()) };
+    let Some(remote) = Remote::beside(None).await? else { return Ok(()) };
     let mut stand = Stand::on_store(Path::new(&remote.etcd.place("/layout"))).await?;
     let (store, backups) = (remote.open("/layout")?, stand.file("backups"));
     stand.server_flags = vec!["--store-backups".to_owned(), backups.display().to_string()];
