@@ -9,11 +9,12 @@ use std::process::Stdio;
 /// Lines kept of one failed test.
 const LINES_MAX: usize = 60;
 
-/// `cargo` with these arguments, its lines passed on as they come.
+/// `cargo` with these arguments, its lines passed on as they come. `begun` is called at the first: cargo has built what it
+/// needs by then, and has let go of the build directory.
 ///
 /// # Errors
 /// Tests that failed, or did not build.
-pub(crate) fn run_tests(args: &[&str], env: &[(&str, &str)]) -> Result<()> {
+pub(crate) fn run_tests(args: &[&str], env: &[(&str, &str)], begun: impl FnOnce()) -> Result<()> {
     eprintln!("$ cargo {}", args.join(" "));
     let mut cargo = command("cargo", args)
         .envs(env.iter().copied())
@@ -21,10 +22,13 @@ pub(crate) fn run_tests(args: &[&str], env: &[(&str, &str)]) -> Result<()> {
         .spawn()
         .context("`cargo` could not be started")?;
     let mut failures = Failures::default();
-    let mut out = std::io::stdout();
+    let (mut out, mut begun) = (std::io::stdout(), Some(begun));
     for line in BufReader::new(cargo.stdout.take().context("no output")?).split(b'\n') {
         let line = line.context("the tests' output cannot be read")?;
         let line = String::from_utf8_lossy(&line);
+        if let Some(begun) = begun.take() {
+            begun();
+        }
         // A reader that went away (`| head`) ends the printing, not the tests.
         let _ = writeln!(out, "{line}");
         failures.read(&line);

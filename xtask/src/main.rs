@@ -39,7 +39,7 @@ enum Verb {
         /// Only tests whose name contains this.
         filter: Option<String>,
     },
-    /// Formatting, lints, the house rules, documentation, all tests: what must pass before a change lands.
+    /// Formatting, the house rules, all tests, and beside them lints and documentation: what must pass before a change lands.
     Ci,
     /// The house rules: arrows between rooms, sizes, left-overs, error pages, licences.
     Tidy,

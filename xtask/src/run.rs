@@ -1,6 +1,6 @@
 //! The verbs that build and run: test, ci, demo, bench.
 
-use crate::shell::{run, run_with};
+use crate::shell::{output, run};
 use crate::{failures, prober, setup, tidy, upgrade};
 use anyhow::{Context, Result, bail};
 use std::path::Path;
@@ -9,18 +9,18 @@ use std::path::Path;
 /// the programs anew.
 pub(crate) const ALL: &[&str] = &["--workspace", "--features", "xds-server/etcd,replica-agent/etcd"];
 
-fn cargo(verb: &str, rest: &[&str], env: &[(&str, &str)]) -> Result<()> {
-    run_with("cargo", &[&[verb], ALL, rest].concat(), env)
+fn cargo(verb: &str, rest: &[&str]) -> Result<()> {
+    run("cargo", &[&[verb], ALL, rest].concat())
 }
 
 /// Programs, edge included, as tests and the demo run them.
 fn build() -> Result<()> {
-    cargo("build", &["--all-targets"], &[]).context("the workspace does not build")
+    cargo("build", &["--all-targets"]).context("the workspace does not build")
 }
 
 /// The programs alone.
 fn build_programs() -> Result<()> {
-    cargo("build", &["--bins"], &[]).context("the programs do not build")
+    cargo("build", &["--bins"]).context("the programs do not build")
 }
 
 /// Not by `cargo run`: for one package it would choose other features, and build the dependencies anew.
@@ -92,13 +92,18 @@ pub(crate) fn verify_run(dir: &str) -> Result<()> {
 }
 
 pub(crate) fn test(filter: Option<&str>) -> Result<()> {
+    test_and(filter, || {})
+}
+
+/// `beside` is called when the first test has begun.
+fn test_and(filter: Option<&str>, beside: impl FnOnce()) -> Result<()> {
     setup::setup(false)?;
     build()?;
     let mut args = vec!["--no-fail-fast"];
     args.extend(filter);
     // The tests that need real parts refuse to pass silently when these are missing.
     let all = [&["test"], ALL, &args].concat();
-    failures::run_tests(&all, &[("TIDEGATE_REAL_PARTS", "required")])
+    failures::run_tests(&all, &[("TIDEGATE_REAL_PARTS", "required")], beside)
 }
 
 /// The rooms' doors for fuzzers are compiled with the lints, as the fuzz targets have them: without what tests have besides.
@@ -109,9 +114,24 @@ pub(crate) fn ci() -> Result<()> {
     setup::setup(false)?;
     run("cargo", &["fmt", "--all", "--", "--check"])?;
     tidy::tidy()?;
-    test(None)?;
-    cargo("clippy", &["--features", FUZZING, "--all-targets", "--", "-D", "warnings"], &[])?;
-    cargo("doc", &["--no-deps", "--quiet"], &[("RUSTDOCFLAGS", "-D warnings")])
+    // Tests with real parts mostly wait: the lints take the time that they leave.
+    let mut lints = None;
+    let tested = test_and(None, || lints = Some(std::thread::spawn(lint)));
+    let linted = lints.map_or_else(lint, |lints| lints.join().unwrap_or_else(|_| bail!("the lints broke off")));
+    if let (Err(_), Err(too)) = (&tested, &linted) {
+        eprintln!("xtask: {too:#}");
+    }
+    tested.and(linted.map(|()| eprintln!("clippy and the documentation: no warning")))
+}
+
+/// On processors that nobody else wants. What they say is kept for the end.
+fn lint() -> Result<()> {
+    let idle = |verb: &str, rest: &[&str]| {
+        let cargo = ["RUSTDOCFLAGS=-D warnings", "chrt", "--idle", "0", "cargo", verb, "--quiet"];
+        output("env", &[&cargo, ALL, rest].concat()).map(drop)
+    };
+    idle("clippy", &["--features", FUZZING, "--all-targets", "--", "-D", "warnings"])?;
+    idle("doc", &["--no-deps"])
 }
 
 pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
@@ -150,7 +170,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
 
 /// With optimized programs: such a bench tells what a member costs, or how many subscribers a server takes in at once.
 fn as_shipped(name: &str, args: &[&str]) -> Result<()> {
-    cargo("build", &["--release", "--bins"], &[]).context("the programs do not build")?;
+    cargo("build", &["--release", "--bins"]).context("the programs do not build")?;
     run("target/release/tidegate-stage", &[&["bench", name], args].concat())
 }
 
