@@ -175,6 +175,13 @@ impl Acquaintance {
         named.is_some_and(|at| now.since(at) < KNOWS_FOR)
     }
 
+    /// The member of this hash may not know our identity, however it has addressed us: it is told that with the next datagram.
+    pub(crate) fn may_not_know_us(&mut self, hash: u64) {
+        if let Some(sender) = self.senders.get_mut(&hash) {
+            sender.named_us = None;
+        }
+    }
+
     /// We have another identity now, of which nobody can know.
     pub(crate) fn begin_anew(&mut self) {
         self.senders.values_mut().for_each(|sender| sender.named_us = None);

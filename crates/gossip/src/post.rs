@@ -180,6 +180,11 @@ impl Post {
             None => None,
         };
         let message = message_of(tag, number, about).map_err(|_| DropReason::Malformed)?;
+        // Who asks for another has our identity from that question alone, and who announces itself has us for no member. Neither
+        // could read an answer by hash, nor anything after it.
+        if matches!(message, Message::IndirectPing { .. } | Message::Announce) {
+            self.acquaintance.may_not_know_us(mark.from);
+        }
         let header = Header { src, src_incarnation: incarnation, dst: self.own.clone(), message };
         let mut payload = Vec::with_capacity(256);
         WireCodec.encode_header(&header, &mut payload).map_err(|_| DropReason::Malformed)?;

@@ -81,6 +81,8 @@ const FOUND: &[(&str, u64)] = &[
     ("mesh-10", 509),
     // The edges that saw a place fail were subscribed to a server that did not drive.
     ("examples/bad-night", 1),
+    // A server that had pinged a prober for somebody else was taken to know it, and could read none of its reports.
+    ("outlive", 5884),
 ];
 
 #[test]

@@ -63,6 +63,16 @@ impl Pair {
     }
 }
 
+#[test]
+fn who_has_pinged_for_another_can_read_the_answer() {
+    let mut pair = Pair::new();
+    let ping = said(&pair.ids.1, &pair.ids.0, Message::IndirectPing { origin: id("c", 1), probe_number: 1 }, &[]);
+    let sealed = pair.b.seal(&ping, at(5)).unwrap().bytes;
+    pair.a.open(&sealed, &nobody, at(5)).unwrap();
+    let answer = pair.seal(b"a report");
+    assert!(pair.open(&answer).is_ok(), "B has A for no member");
+}
+
 proptest! {
     #[test]
     fn what_is_sealed_opens_once_and_any_change_does_not(
