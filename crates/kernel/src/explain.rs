@@ -6,7 +6,7 @@ use crate::ledger::quantum;
 use crate::place::{Case, Ground, Stand};
 use tidegate_domain::{
     Accused, Alarm, Blame, Bps, ClassSplit, Disposition, Health, MilliRps, Mono, Move, MoveKind, PathFailure, PathFrom,
-    Plan, Reason, Reasons, RegionIx, RegionReport, Report, ServiceIx, Serving, SplitReport, Verdict, VoteKind,
+    Plan, Reason, RegionIx, RegionReport, Report, ServiceIx, Serving, SplitReport, Verdict, VoteKind,
 };
 
 /// Explains a plan.
@@ -18,9 +18,16 @@ pub(crate) fn report(g: &Ground, work: &Work, plan: &Plan) -> Report {
         let carrying = (0..g.regions).map(RegionIx::from).filter(|r| work.now.get(split, *r) > 0);
         let near = carrying.map(|r| g.ring(after.group, r)).min().unwrap_or(u16::MAX);
         let far = after.weights.iter().map(|w| g.ring(after.group, w.region)).max().unwrap_or(0);
-        let places = || (0..g.regions).map(RegionIx::from).filter(|r| g.place(split, *r).stand != Stand::Empty);
-        let mut regions = Vec::with_capacity(places().count());
-        regions.extend(places().map(|r| region_report(g, work, split, r, after.share(r), (near, far), &coming_up)));
+        let mut regions = entries(g, split, after);
+        for entry in &mut regions {
+            give_reasons(g, work, split, (near, far), entry);
+        }
+        for entry in regions.iter_mut().filter(|entry| !g.all_up && g.place(split, entry.region).stand == Stand::Out) {
+            let up = coming_up[g.service_of(split).at() * g.regions + entry.region.at()];
+            if let Some(up) = up.filter(|up| *up > g.q.now) {
+                entry.reasons = [&*entry.reasons, &[Reason::ComingUp { left: up.since(g.q.now) }]].concat().into();
+            }
+        }
         splits.push(SplitReport { class: after.class, group: after.group, regions, waits: waits(g, work, split) });
         moves.extend(moved(g, work, split, after));
     }
@@ -62,28 +69,37 @@ fn coming_up(g: &Ground) -> Vec<Option<Mono>> {
     up
 }
 
-#[inline]
-fn region_report(
-    g: &Ground,
-    work: &Work,
-    split: usize,
-    region: RegionIx,
-    share: Bps,
-    rings: (u16, u16),
-    coming_up: &[Option<Mono>],
-) -> RegionReport {
-    let (disposition, mut reasons): (_, Reasons) = match (closed(g, split, region), share) {
-        (Some(reason), Bps::ZERO) => (Disposition::Excluded, reason.into()),
-        (Some(reason), _) => (Disposition::Carries(share), reason.into()),
-        (None, Bps::ZERO) => (Disposition::Idle, idle(g, work, split, region, rings).into()),
-        (None, _) => (Disposition::Carries(share), carries(g, split, region).into()),
-    };
-    if g.place(split, region).stand == Stand::Out
-        && let Some(up) = coming_up[g.service_of(split).at() * g.regions + region.at()].filter(|u| *u > g.q.now)
-    {
-        reasons = [&*reasons, &[Reason::ComingUp { left: up.since(g.q.now) }]].concat().into();
+/// One for each place of the split, with the most common reason: a large report has a million, and they are written where they stay.
+fn entries(g: &Ground, split: usize, after: &ClassSplit) -> Vec<RegionReport> {
+    let idle =
+        |r: usize| RegionReport { region: r.into(), disposition: Disposition::Idle, reasons: Reason::Dearer.into() };
+    let mut entries: Vec<RegionReport> = (0..g.regions).map(idle).collect();
+    for w in &after.weights {
+        if let Some(entry) = entries.get_mut(w.region.at()) {
+            entry.disposition = Disposition::Carries(w.share);
+        }
     }
-    RegionReport { region, disposition, reasons }
+    entries.retain(|entry| g.place(split, entry.region).stand != Stand::Empty);
+    entries.shrink_to_fit();
+    entries
+}
+
+#[inline]
+fn give_reasons(g: &Ground, work: &Work, split: usize, rings: (u16, u16), entry: &mut RegionReport) {
+    let (region, is_idle) = (entry.region, entry.disposition == Disposition::Idle);
+    if let Some(reason) = closed(g, split, region) {
+        entry.reasons = reason.into();
+        if is_idle {
+            entry.disposition = Disposition::Excluded;
+        }
+    } else if !is_idle {
+        entry.reasons = carries(g, split, region).into();
+    } else {
+        match idle(g, work, split, region, rings) {
+            Reason::Dearer => {}
+            reason => entry.reasons = reason.into(),
+        }
+    }
 }
 
 /// Why the class can never be there, as things are configured and judged by policy.

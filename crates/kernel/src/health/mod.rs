@@ -309,7 +309,7 @@ struct Places {
 }
 
 impl Seen {
-    #[inline]
+    #[inline(always)]
     fn of(fleet: &Fleet, count: Count, edges: EdgeWord, was: &EndpointHealth, now: Mono) -> Self {
         let finding = traffic::worse(count.outside_region, edges);
         let mut step = memory::step(was, finding, now, fleet.rules.up_after);
@@ -325,7 +325,7 @@ impl Session<'_> {
     fn stirred(&self) -> impl Iterator<Item = usize> {
         self.stirred.endpoints.iter().copied()
     }
-    #[inline]
+    #[inline(always)]
     fn seen(&self, i: usize) -> Seen {
         Seen::of(self.fleet, self.counts[i], self.edges[i], &self.was(i), self.now)
     }
@@ -426,7 +426,9 @@ impl Session<'_> {
 
     /// Whether endpoint `i` is Down by its own votes or its place's under `places`, before any doubt.
     fn asked_down(&self, i: usize, places: &Places) -> bool {
-        self.seen(i).step.health == Health::Down || places.regions[self.region_of(i).at()] == Health::Down
+        let accused = || self.counts[i].outside_region.is_down() || self.edges[i].blamed.is_some() || self.was_down(i);
+        places.regions[self.region_of(i).at()] == Health::Down
+            || (accused() && self.seen(i).step.health == Health::Down)
     }
 
     /// What stands for endpoint `i` from now on.
