@@ -86,11 +86,10 @@ impl Running {
         let runs = |task: std::fs::DirEntry| {
             std::fs::read_to_string(task.path().join("stat")).is_ok_and(|stat| !stat.contains(") T "))
         };
-        for _ in 0..1_000 {
-            if !std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().any(runs) {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(1));
+        let tasks = || std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        let begun = std::time::Instant::now();
+        while tasks().any(runs) && begun.elapsed() < Duration::from_secs(1) {
+            std::thread::yield_now();
         }
     }
     /// Kills it and waits for its end.
