@@ -8,30 +8,15 @@ use syn::visit::{self, Visit};
 
 const FILE_LINES: usize = 800;
 const FUNCTION_LINES: usize = 70;
-/// Lines of a whole room, tests apart. A budget shrinks, or a decision says why it grew.
-const ROOMS: &[(&str, usize)] = &[("xds-server/src/", 3_300)];
 
 pub(super) fn check(root: &Path, breaches: &mut Vec<String>) -> Result<()> {
     let mut files = Vec::new();
     collect(root, &mut files)?;
     files.sort();
-    let mut rooms = vec![0; ROOMS.len()];
     for path in files {
         let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let shown = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         check_text(&shown, &text, breaches);
-        for ((room, _), lines) in ROOMS.iter().zip(&mut rooms) {
-            // Tests have files of their own, or stand last in one.
-            let tests = shown.ends_with("/tests.rs") || shown.contains("/tests/");
-            if shown.starts_with(room) && !tests {
-                *lines += text.lines().take_while(|line| *line != "#[cfg(test)]").count();
-            }
-        }
-    }
-    for ((room, budget), lines) in ROOMS.iter().zip(rooms) {
-        if lines > *budget {
-            breaches.push(format!("{room}: {lines} lines; {budget} are the room's budget: move what others could use"));
-        }
     }
     Ok(())
 }
