@@ -103,6 +103,7 @@ fn issue(out: Output, wish: &PkiIssue) -> Result<(), Failure> {
     let start = match who.part {
         Part::Server => format!("xds-server {files} ..."),
         Part::Agent => format!("replica-agent run --config FILE {files} ..."),
+        Part::Cluster => format!("cluster-agent --cluster NAME --server https://HOST:8401 {files} ..."),
         Part::Prober => format!("health-prober --name {} {files} --server https://HOST:8401 ...", who.name),
         Part::Edge => format!(
             "edge-proxy --group {0} {files} --server https://HOST:8401 ...\n  \

@@ -24,11 +24,13 @@ pub enum Part {
     Operator,
     /// What stands beside a PostgreSQL of a replicated database; named `DATABASE.MEMBER`.
     Agent,
+    /// The `cluster-agent` of a Kubernetes cluster; named as the cluster is.
+    Cluster,
 }
 
 impl Part {
     /// All of them.
-    pub const ALL: [Self; 5] = [Self::Server, Self::Prober, Self::Edge, Self::Operator, Self::Agent];
+    pub const ALL: [Self; 6] = [Self::Server, Self::Prober, Self::Edge, Self::Operator, Self::Agent, Self::Cluster];
 
     /// As it is written in an id.
     #[must_use]
@@ -39,6 +41,7 @@ impl Part {
             Self::Edge => "edge",
             Self::Operator => "operator",
             Self::Agent => "agent",
+            Self::Cluster => "cluster",
         }
     }
 
@@ -56,6 +59,7 @@ impl Part {
             Self::Edge => "`tidegate pki issue edge GROUP`",
             Self::Operator => "`tidegate pki issue operator NAME`",
             Self::Agent => "`tidegate pki issue agent DATABASE.MEMBER --san HOST`",
+            Self::Cluster => "`tidegate pki issue cluster NAME`",
         }
     }
 }
@@ -70,7 +74,7 @@ impl FromStr for Part {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let known = Self::ALL.into_iter().find(|part| part.word() == text);
-        known.ok_or_else(|| format!("`{text}` is no part: write server, prober, edge, operator or agent"))
+        known.ok_or_else(|| format!("`{text}` is no part: write server, prober, edge, operator, agent or cluster"))
     }
 }
 

@@ -1,0 +1,1 @@
+//! Access to the Kubernetes API. The only library that depends on kube-rs.
