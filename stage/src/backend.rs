@@ -5,6 +5,7 @@
 //! itself: answering errors, to all or to data alone, being gray, and a health path that moved.
 
 use crate::clock::now_ns;
+use crate::kubernetes::ServiceRef;
 use crate::raw::{BackendLine, Lines, Served};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -69,6 +70,8 @@ pub(crate) struct BackendSpec {
     pub raw: PathBuf,
     /// Where orders come from.
     pub control: PathBuf,
+    /// Makes this a cluster's fake gateway: it answers 503 while the Service has no ready pod.
+    pub gateway_of: Option<ServiceRef>,
 }
 
 impl BackendSpec {
@@ -91,6 +94,7 @@ struct Shared {
     /// Data alone is answered 503; the health path is well.
     shallow: AtomicBool,
     gray: AtomicBool,
+    no_ready_pod: AtomicBool,
     /// Data requests since it became gray.
     grayed: AtomicU64,
     health: Mutex<String>,
@@ -104,6 +108,38 @@ type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Serves until SIGTERM.
 pub(crate) async fn serve(spec: BackendSpec) -> anyhow::Result<()> {
+    let Backend { shared, mut tasks } = start(spec).await?;
+    let mut term = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    tokio::select! {
+        _ = term.recv() => {}
+        _ = tokio::signal::ctrl_c() => {}
+        _ = tasks.join_next() => {}
+    }
+    write_counts(&shared, &mut BTreeMap::new());
+    Ok(())
+}
+
+/// A backend inside this process. Dropping it closes its listeners and connections.
+pub(crate) struct Backend {
+    shared: Arc<Shared>,
+    tasks: tokio::task::JoinSet<()>,
+}
+
+impl std::fmt::Debug for Backend {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.shared.spec.fmt(f)
+    }
+}
+
+impl Backend {
+    /// Serves one more endpoint for as long as the future is polled.
+    pub(crate) fn serve_on(&self, listener: TcpListener, endpoint: String) -> impl Future<Output = ()> + use<> {
+        accept(listener, endpoint, Arc::clone(&self.shared))
+    }
+}
+
+/// Starts serving in this process.
+pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
     let lines = Lines::append(&spec.raw)?;
     lines.write(&BackendLine::Started {
         t_ns: now_ns(),
@@ -118,6 +154,7 @@ pub(crate) async fn serve(spec: BackendSpec) -> anyhow::Result<()> {
         erring: AtomicBool::new(false),
         shallow: AtomicBool::new(false),
         gray: AtomicBool::new(false),
+        no_ready_pod: AtomicBool::new(spec.gateway_of.is_some()),
         grayed: AtomicU64::new(0),
         health: Mutex::new("/healthz".to_owned()),
         ours: world(),
@@ -135,18 +172,18 @@ pub(crate) async fn serve(spec: BackendSpec) -> anyhow::Result<()> {
     let control = UnixListener::bind(&shared.spec.control)?;
     tasks.spawn(orders(control, Arc::clone(&shared)));
     tasks.spawn(count_connections(Arc::clone(&shared)));
-    let mut term = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    tokio::select! {
-        _ = term.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
-        _ = tasks.join_next() => {}
+    if let Some(service) = &shared.spec.gateway_of {
+        let shared = Arc::clone(&shared);
+        let follow = service.watch_ready(move |ready| shared.no_ready_pod.store(ready == 0, Ordering::Relaxed)).await?;
+        tasks.spawn(follow);
     }
-    write_counts(&shared, &mut BTreeMap::new());
-    Ok(())
+    Ok(Backend { shared, tasks })
 }
 
 async fn accept(listener: TcpListener, endpoint: String, shared: Arc<Shared>) {
+    let mut connections = tokio::task::JoinSet::new();
     loop {
+        while connections.try_join_next().is_some() {}
         let Ok((socket, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
@@ -156,7 +193,7 @@ async fn accept(listener: TcpListener, endpoint: String, shared: Arc<Shared>) {
             n.fetch_add(1, Ordering::Relaxed);
         }
         let (endpoint, shared) = (endpoint.clone(), Arc::clone(&shared));
-        tokio::spawn(async move {
+        connections.spawn(async move {
             let service = hyper::service::service_fn(move |request| {
                 let (endpoint, shared) = (endpoint.clone(), Arc::clone(&shared));
                 async move { Ok::<_, Infallible>(answer(request, &endpoint, &shared).await) }
@@ -170,7 +207,7 @@ async fn accept(listener: TcpListener, endpoint: String, shared: Arc<Shared>) {
 
 async fn answer(request: Request<Incoming>, endpoint: &str, shared: &Shared) -> Response<Body> {
     let path = request.uri().path().to_owned();
-    let erring = shared.erring.load(Ordering::Relaxed);
+    let erring = shared.erring.load(Ordering::Relaxed) || shared.no_ready_pod.load(Ordering::Relaxed);
     let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
     let (class, id, proxy) = (header(CLASS_HEADER), header(ID_HEADER), header(PROXY_HEADER));
     let method = request.method().clone();

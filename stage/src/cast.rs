@@ -243,6 +243,7 @@ impl Cast {
                 region: region.name.clone(),
                 jurisdiction: region.jurisdiction.clone(),
                 endpoints: region.endpoints.clone(),
+                gateway_of: None,
             };
             if machines == Some(&region.name) {
                 self.start_machines(&region.site, &spec)?;

@@ -15,6 +15,7 @@ mod envoy;
 pub mod etcd;
 mod expect;
 mod fleet_dir;
+pub mod kubernetes;
 mod ledger;
 mod load;
 mod network;

@@ -190,6 +190,16 @@ fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
     batch(Some(&bridge), &["link set host master br0".into(), "link set host up".into()])
 }
 
+/// Routes the slot's 4,096 pod addresses (RFC 2544) to this machine until the slot is dropped, and returns the first.
+pub(crate) fn route_pod_range(slot: &Slot) -> anyhow::Result<Ipv4Addr> {
+    let (link, third) = (format!("tg{}-pods", slot.number), slot.number * 16);
+    slot.link(&link);
+    let route = format!("route add local 198.19.{third}.0/20 dev {link}");
+    batch(None, &[format!("link add {link} type bridge"), format!("link set {link} up"), route])
+        .context("fake pods that answer HTTP need root")?;
+    Ok(Ipv4Addr::new(198, 19, third, 1))
+}
+
 /// Last number of the stage's own address.
 const HOST: u8 = 1;
 

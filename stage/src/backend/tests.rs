@@ -15,6 +15,7 @@ fn spec(dir: &Path, workers: usize) -> BackendSpec {
         service_ms: 20,
         raw: dir.join("backend.jsonl"),
         control: dir.join("control"),
+        gateway_of: None,
     }
 }
 

@@ -1,0 +1,253 @@
+//! A real Kubernetes control plane: etcd, kube-apiserver, kube-controller-manager and kube-scheduler, without nodes.
+
+use super::program;
+use crate::etcd::Etcd;
+use crate::ledger::{Slot, home};
+use crate::network::Network;
+use crate::process::{Recipe, Running, until};
+use crate::programs::private;
+use anyhow::{Context, Result, ensure};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use serde_json::json;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+
+/// A start takes 5 s on an idle machine, and several times that on a busy one.
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Client-side rate limits of the controller manager and the scheduler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rates {
+    /// As Kubernetes ships: 20 requests per second for each controller, 50 for the scheduler.
+    Default,
+    /// 2,000 requests per second, so that the processor is the limit.
+    Raised,
+}
+
+/// Where a control plane runs.
+#[derive(Debug, Clone)]
+pub(crate) struct Host {
+    pub network: Arc<Network>,
+    pub slot: Arc<Slot>,
+    /// The site whose network namespace it runs in; ignored on loopback.
+    pub site: String,
+    pub ip: Ipv4Addr,
+}
+
+/// A running control plane. Dropping it kills its processes.
+pub struct ControlPlane {
+    dir: PathBuf,
+    address: SocketAddr,
+    client: kube::Client,
+    api_server: Running,
+    others: Vec<Running>,
+    // Last, because dropping the slot removes the network.
+    pub(super) host: Host,
+}
+
+impl std::fmt::Debug for ControlPlane {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ControlPlane({} in {})", self.address, self.dir.display())
+    }
+}
+
+impl ControlPlane {
+    /// Starts on free loopback ports, with state and logs in `dir`. Returns when the controllers run.
+    ///
+    /// # Errors
+    /// If a program is missing or does not start.
+    pub async fn start(dir: &Path, rates: Rates) -> Result<Self> {
+        let slot = Arc::new(Slot::take(&home())?);
+        let network = Arc::new(Network::Loopback { slot: slot.number });
+        Self::start_on(Host { ip: network.address(1), site: String::new(), network, slot }, dir, rates).await
+    }
+
+    pub(crate) async fn start_on(host: Host, dir: &Path, rates: Rates) -> Result<Self> {
+        std::fs::create_dir_all(dir)?;
+        let dir = std::path::absolute(dir)?;
+        let etcd = Etcd::at(&host.network, Arc::clone(&host.slot), &[(host.site.clone(), host.ip)], &dir, None)?;
+        let address = match *host.network {
+            Network::Namespaces { .. } => (host.ip, 6443).into(),
+            Network::Loopback { .. } => TcpListener::bind((host.ip, 0))?.local_addr()?,
+        };
+        write_credentials(&dir, address)?;
+        let others = vec![etcd.recipes()[0].start(&host.network, &host.slot)?];
+        let api_server = spawn(&host, &dir, "kube-apiserver", api_server_flags(&dir, address, etcd.clients()[0]))?;
+        let client = connect(&dir.join("admin.kubeconfig")).await?;
+        let mut this = Self { dir, address, client, api_server, others, host };
+        this.wait_for("/readyz").await?;
+        this.start_controllers(rates)?;
+        this.wait_for("/api/v1/namespaces/default/serviceaccounts/default").await?;
+        Ok(this)
+    }
+
+    fn start_controllers(&mut self, rates: Rates) -> Result<()> {
+        let dir = self.dir.display();
+        let mut common = vec!["--leader-elect=false".to_owned(), "--secure-port=0".to_owned()];
+        if rates == Rates::Raised {
+            common.extend(["--kube-api-qps=2000".to_owned(), "--kube-api-burst=4000".to_owned()]);
+        }
+        let manager = vec![
+            format!("--kubeconfig={dir}/admin.kubeconfig"),
+            format!("--root-ca-file={dir}/tls.crt"),
+            format!("--flex-volume-plugin-dir={dir}/flex"),
+        ];
+        let scheduler = vec![format!("--kubeconfig={dir}/scheduler.kubeconfig")];
+        for (name, flags) in [("kube-controller-manager", manager), ("kube-scheduler", scheduler)] {
+            self.others.push(spawn(&self.host, &self.dir, name, [flags, common.clone()].concat())?);
+        }
+        Ok(())
+    }
+
+    async fn wait_for(&self, path: &str) -> Result<()> {
+        let answers = || async {
+            let request = http::Request::get(path).body(Vec::new()).ok()?;
+            let answer = tokio::time::timeout(Duration::from_secs(5), self.client.request_text(request)).await;
+            if !matches!(answer, Ok(Ok(_))) {
+                // Polling faster takes processor time from the programs that are starting.
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+            answer.ok()?.ok().map(drop)
+        };
+        until(&format!("Kubernetes answers {path}"), START_TIMEOUT, answers)
+            .await
+            .with_context(|| format!("logs are in {}:\n{}", self.dir.display(), self.api_server.last_words()))
+    }
+
+    /// A client with every permission.
+    #[must_use]
+    pub fn client(&self) -> kube::Client {
+        self.client.clone()
+    }
+
+    /// A kubeconfig with every permission.
+    #[must_use]
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.dir.join("admin.kubeconfig")
+    }
+
+    /// Writes a kubeconfig with a real token of an existing service account.
+    ///
+    /// # Errors
+    /// If the account does not exist.
+    pub async fn service_account_kubeconfig(&self, namespace: &str, name: &str) -> Result<PathBuf> {
+        let token = self.kubectl(&["create", "token", name, "--namespace", namespace, "--duration=24h"]).await?;
+        write_kubeconfig(&self.dir, &format!("{namespace}.{name}"), self.address, token.trim())
+    }
+
+    /// Applies YAML or JSON manifests on the server side, as the field manager `kubectl`.
+    ///
+    /// # Errors
+    /// If the API refuses one.
+    pub async fn apply(&self, manifests: &str) -> Result<()> {
+        self.kubectl_with_input(&["apply", "--server-side", "-f", "-"], manifests).await.map(drop)
+    }
+
+    /// Runs kubectl as the administrator and returns its output.
+    ///
+    /// # Errors
+    /// If kubectl fails; the error holds its message.
+    pub async fn kubectl(&self, args: &[&str]) -> Result<String> {
+        self.kubectl_with_input(args, "").await
+    }
+
+    /// Runs kubectl with `input` on its standard input.
+    ///
+    /// # Errors
+    /// If kubectl fails; the error holds its message.
+    pub async fn kubectl_with_input(&self, args: &[&str], input: &str) -> Result<String> {
+        let mut command = tokio::process::Command::new(program("kubectl")?);
+        command.args(args).env("KUBECONFIG", self.kubeconfig()).env("KUBECACHEDIR", self.dir.join("cache"));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        let mut child = command.spawn()?;
+        let mut stdin = child.stdin.take().context("kubectl has no standard input")?;
+        let write = async move { stdin.write_all(input.as_bytes()).await };
+        let (written, output) = tokio::join!(write, child.wait_with_output());
+        let output = output?;
+        ensure!(output.status.success(), "kubectl {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr));
+        written?;
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Kills the API server with SIGKILL. The other programs keep running.
+    pub async fn kill_api_server(&mut self) {
+        self.api_server.kill().await;
+    }
+
+    /// Starts the API server again at the same address, and waits until it is ready.
+    ///
+    /// # Errors
+    /// If it does not start.
+    pub async fn restart_api_server(&mut self) -> Result<()> {
+        self.api_server.kill().await;
+        self.api_server = self.api_server.recipe.start(&self.host.network, &self.host.slot)?;
+        self.wait_for("/readyz").await
+    }
+}
+
+/// A client for a kubeconfig that neither retries nor uses a proxy.
+pub(super) async fn connect(kubeconfig: &Path) -> Result<kube::Client> {
+    crate::install_crypto();
+    let file = Kubeconfig::read_from(kubeconfig)?;
+    let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+    (config.proxy_url, config.default_retry) = (None, false);
+    Ok(config.try_into()?)
+}
+
+fn spawn(host: &Host, dir: &Path, name: &str, args: Vec<String>) -> Result<Running> {
+    let (program, log) = (program(name)?, dir.join(format!("{name}.log")));
+    let recipe = Recipe { name: name.to_owned(), place: host.site.clone(), program, args, env: Vec::new(), log };
+    recipe.start(&host.network, &host.slot)
+}
+
+fn api_server_flags(dir: &Path, address: SocketAddr, etcd: SocketAddr) -> Vec<String> {
+    let (dir, ip) = (dir.display(), address.ip());
+    vec![
+        format!("--etcd-servers=http://{etcd}"),
+        format!("--bind-address={ip}"),
+        format!("--advertise-address={ip}"),
+        format!("--secure-port={}", address.port()),
+        format!("--tls-cert-file={dir}/tls.crt"),
+        format!("--tls-private-key-file={dir}/tls.key"),
+        format!("--token-auth-file={dir}/tokens.csv"),
+        format!("--service-account-key-file={dir}/accounts.pub"),
+        format!("--service-account-signing-key-file={dir}/accounts.key"),
+        "--service-account-issuer=https://cluster.invalid".to_owned(),
+        "--service-cluster-ip-range=10.96.0.0/16".to_owned(),
+        "--authorization-mode=RBAC".to_owned(),
+        // The reconciler refuses to publish a loopback address.
+        "--endpoint-reconciler-type=none".to_owned(),
+    ]
+}
+
+fn write_credentials(dir: &Path, address: SocketAddr) -> Result<()> {
+    let tls = rcgen::generate_simple_self_signed([address.ip().to_string()])?;
+    std::fs::write(dir.join("tls.crt"), tls.cert.pem())?;
+    private(&dir.join("tls.key"), &tls.signing_key.serialize_pem())?;
+    let accounts = rcgen::KeyPair::generate()?;
+    std::fs::write(dir.join("accounts.pub"), accounts.public_key_pem())?;
+    private(&dir.join("accounts.key"), &accounts.serialize_pem())?;
+    let (admin, scheduler) = (crate::random_hex(16), crate::random_hex(16));
+    write_kubeconfig(dir, "admin", address, &admin)?;
+    write_kubeconfig(dir, "scheduler", address, &scheduler)?;
+    private(&dir.join("tokens.csv"), &format!("{admin},admin,1,system:masters\n{scheduler},system:kube-scheduler,2\n"))
+}
+
+fn write_kubeconfig(dir: &Path, user: &str, address: SocketAddr, token: &str) -> Result<PathBuf> {
+    let cluster = json!({ "server": format!("https://{address}"), "certificate-authority": dir.join("tls.crt") });
+    let config = json!({
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "test",
+        "contexts": [{ "name": "test", "context": { "cluster": "test", "user": user } }],
+        "clusters": [{ "name": "test", "cluster": cluster }],
+        "users": [{ "name": user, "user": { "token": token } }],
+    });
+    let path = dir.join(format!("{user}.kubeconfig"));
+    private(&path, &serde_json::to_string_pretty(&config)?)?;
+    Ok(path)
+}
