@@ -1,1 +1,31 @@
 //! Access to the Kubernetes API. The only library that depends on kube-rs.
+//!
+//! A [`Client`] connects and patches. A [`Cluster`] shares watches between [`Tracker`]s, and each tracker turns the
+//! objects of one workload into an [`Observation`]. Nothing here decides what to write.
+
+#![deny(missing_docs)]
+
+mod addresses;
+mod capacity;
+mod client;
+mod cluster;
+mod endpoints;
+mod limits;
+mod object;
+mod patch;
+mod pods;
+pub mod problems;
+mod resolver;
+mod resources;
+mod scalable;
+mod services;
+mod store;
+mod tracker;
+mod watch;
+
+pub use addresses::AddressSet;
+pub use client::{ApiHealth, Client, ConnectError};
+pub use cluster::Cluster;
+pub use patch::{Setting, Write, WriteError};
+pub use scalable::{Fence, Manager, Pause, Scalable, ScalableKind};
+pub use tracker::{Observation, Targets, Tracker};

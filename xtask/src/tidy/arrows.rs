@@ -50,6 +50,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["tidegate-api", "tidegate-controller", "tidegate-kernel", "tidegate-record", "tidegate-signals"],
     ),
     ("tidegate-kubernetes", &["tidegate-proto"]),
+    ("cluster-agent", &["tidegate-identity", "tidegate-kubernetes", "tidegate-proto"]),
     ("tidegate-xds", &[]),
     ("tidegate-translate", &["tidegate-xds", "tidegate-proto"]),
     ("tidegate-controller", &["tidegate-kernel", "tidegate-policy", "tidegate-record", "tidegate-store"]),

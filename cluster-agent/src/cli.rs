@@ -1,0 +1,131 @@
+//! Flags, logging, signals and the wiring of tasks.
+
+use crate::desired::Desired;
+use crate::link::Link;
+use crate::metrics::{self, Metrics, Status};
+use crate::reconcile::Reconciler;
+use anyhow::{Context, anyhow};
+use clap::{Parser, ValueEnum};
+use std::io::IsTerminal;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use tidegate_domain::Name;
+use tidegate_identity::{Access, Identity, Part, may_call};
+use tidegate_kubernetes::Client;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing_subscriber::EnvFilter;
+
+/// Reports a Kubernetes cluster's workloads to Tidegate's servers, and scales them as the leader decides.
+#[derive(Debug, Parser)]
+#[command(version)]
+struct Cli {
+    /// Name of this cluster in the fleet's configuration.
+    #[arg(long, value_name = "NAME", value_parser = |text: &str| Name::new(text).map_err(|error| error.to_string()))]
+    cluster: Name,
+    /// A server's xDS address (https://host:port, or http:// for plain text). Repeat it for every server.
+    #[arg(long, value_name = "URL", required = true)]
+    server: Vec<String>,
+    /// Kubeconfig to use. Default: $KUBECONFIG, ~/.kube/config, or else the pod's service account.
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// Context of the kubeconfig. Default: its current context.
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+    /// Address of /metrics, /healthz and /readyz.
+    #[arg(long, value_name = "ADDR")]
+    metrics: Option<SocketAddr>,
+    /// Allow plain text to servers on other machines.
+    #[arg(long)]
+    insecure_plaintext: bool,
+    /// Format of the log. TIDEGATE_LOG sets its level.
+    #[arg(long, value_enum, default_value_t = LogFormat::Text)]
+    log_format: LogFormat,
+    #[command(flatten)]
+    tls: Access,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum LogFormat {
+    Text,
+    Json,
+}
+
+/// Runs the agent. The exit code is 0 after SIGTERM or SIGINT, and 1 after an error.
+#[must_use]
+pub fn main() -> ExitCode {
+    let cli = Cli::parse();
+    // kube-rs logs every failed request, which is one per second and watch while the API is down.
+    let filter = EnvFilter::try_from_env("TIDEGATE_LOG").unwrap_or_else(|_| EnvFilter::new("info,kube_client=off"));
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    match cli.log_format {
+        LogFormat::Text => log.with_ansi(std::io::stderr().is_terminal()).init(),
+        LogFormat::Json => log.json().init(),
+    }
+    // Two threads, so that parsing a large list does not delay heartbeats.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let result = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
+        let result = runtime.block_on(run(cli));
+        // A DNS lookup cannot be cancelled, and must not delay the exit.
+        runtime.shutdown_background();
+        result
+    });
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("cluster-agent: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run(cli: Cli) -> anyhow::Result<()> {
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let identity = Identity::open(&cli.tls, Part::Cluster, Some(cli.cluster.as_str()))?;
+    let check = |url: &String| may_call(&format!("--server {url}"), url, identity.is_some(), cli.insecure_plaintext);
+    let servers = cli.server.iter().map(check).collect::<Result<Vec<_>, _>>()?;
+    let client = Client::new(cli.kubeconfig.as_deref(), cli.context.as_deref()).await?;
+    let metrics = Arc::new(Metrics::new()?);
+    let desired = watch::Sender::new(Desired::default());
+    let (publish, snapshots) = watch::channel(Arc::default());
+
+    let mut tasks = JoinSet::new();
+    if let Some(address) = cli.metrics {
+        let listener = TcpListener::bind(address).await.with_context(|| format!("--metrics {address}"))?;
+        let status = Status {
+            metrics: Arc::clone(&metrics),
+            client: client.clone(),
+            identity: identity.clone(),
+            desired: desired.subscribe(),
+            snapshots: snapshots.clone(),
+        };
+        tasks.spawn(metrics::serve(listener, status));
+    }
+    for (index, uri) in servers.into_iter().enumerate() {
+        let link = Link {
+            index,
+            endpoint: uri.into(),
+            cluster: cli.cluster.to_string(),
+            identity: identity.clone(),
+            client: client.clone(),
+            desired: desired.clone(),
+            snapshots: snapshots.clone(),
+        };
+        tasks.spawn(link.run());
+    }
+    tasks.spawn(Identity::watch(identity));
+    tasks.spawn(client.clone().monitor());
+    tasks.spawn(Reconciler::new(client, metrics).run(desired.subscribe(), publish));
+    let result = tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+        ended = tasks.join_next() => Err(anyhow!("a task ended unexpectedly: {ended:?}")),
+    };
+    tasks.shutdown().await;
+    tracing::info!("stopped; replica counts stay as they are");
+    result
+}

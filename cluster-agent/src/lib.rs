@@ -1,0 +1,17 @@
+//! The agent of one Kubernetes cluster. It reports workloads to every server and applies the leader's replica counts.
+//!
+//! It plans nothing. `link` talks to one server, `desired` picks the state to obey, `reconcile` joins that with the
+//! cluster's objects, `scaling` decides each write, and `reports` encodes what a server has not yet been sent.
+
+mod cli;
+mod desired;
+mod link;
+mod metrics;
+mod reconcile;
+mod reports;
+mod scaling;
+
+pub use cli::main;
+
+/// A workload's namespace and Deployment.
+type Key = (String, String);

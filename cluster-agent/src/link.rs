@@ -1,0 +1,125 @@
+//! The stream to one server, reopened for as long as the agent runs.
+
+use crate::Key;
+use crate::desired::Desired;
+use crate::reports::{Encoder, Snapshot};
+use anyhow::{Context, bail};
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tidegate_identity::{Identity, explained};
+use tidegate_kubernetes::Client;
+use tidegate_proto::v1::ClusterReport;
+use tidegate_proto::v1::cluster_agents_client::ClusterAgentsClient;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::{Channel, Endpoint};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A server that vanishes is noticed after two of these.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+/// Below the promised second, to allow for scheduling delay.
+const HEARTBEAT: Duration = Duration::from_millis(900);
+const DESIRED_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) struct Link {
+    pub(crate) index: usize,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) cluster: String,
+    pub(crate) identity: Option<Arc<Identity>>,
+    pub(crate) client: Client,
+    pub(crate) desired: watch::Sender<Desired>,
+    pub(crate) snapshots: watch::Receiver<Arc<Snapshot>>,
+}
+
+impl Link {
+    pub(crate) async fn run(self) {
+        let mut delay = RETRY_MIN;
+        let mut logged = String::new();
+        loop {
+            let started = Instant::now();
+            let Err(error) = self.sync().await;
+            self.desired.send_modify(|desired| desired.disconnect(self.index));
+            if started.elapsed() > 2 * CONNECT_TIMEOUT {
+                (delay, logged) = (RETRY_MIN, String::new());
+            }
+            let error = explained(&format!("{error:#}"));
+            if error != logged {
+                tracing::warn!(server = %self.endpoint.uri(), error, "no stream to the server; retrying");
+                logged = error;
+            }
+            sleep(delay.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
+            delay = (delay * 2).min(RETRY_MAX);
+        }
+    }
+
+    async fn sync(&self) -> anyhow::Result<Infallible> {
+        let endpoint = self.endpoint.clone().http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
+        let connecting = tidegate_identity::connect(endpoint.keep_alive_while_idle(true), self.identity.as_deref());
+        let channel = timeout(CONNECT_TIMEOUT, connecting).await.context("connecting")?.map_err(anyhow::Error::msg)?;
+        // One slot: a slow server gets fewer, merged reports instead of a backlog.
+        let (reports, outgoing) = mpsc::channel(1);
+        let (listed, listed_changes) = watch::channel(None);
+        tokio::select! {
+            error = self.receive(channel, outgoing, listed) => error,
+            never = self.send(reports, listed_changes) => match never {},
+        }
+    }
+
+    async fn receive(
+        &self,
+        channel: Channel,
+        outgoing: mpsc::Receiver<ClusterReport>,
+        listed: watch::Sender<Option<BTreeSet<Key>>>,
+    ) -> anyhow::Result<Infallible> {
+        let mut client = ClusterAgentsClient::new(channel).max_decoding_message_size(DESIRED_BYTES_MAX);
+        let mut states = client.sync(ReceiverStream::new(outgoing)).await?.into_inner();
+        while let Some(state) = states.message().await? {
+            let keys = state.workloads.iter().map(|w| (w.namespace.clone(), w.deployment.clone())).collect();
+            if listed.send_replace(Some(keys)).is_none() {
+                tracing::info!(server = %self.endpoint.uri(), term = state.term, "connected");
+            }
+            self.desired.send_modify(|desired| desired.receive(self.index, state));
+        }
+        bail!("the server ended the stream")
+    }
+
+    async fn send(
+        &self,
+        reports: mpsc::Sender<ClusterReport>,
+        mut listed: watch::Receiver<Option<BTreeSet<Key>>>,
+    ) -> Infallible {
+        let mut snapshots = self.snapshots.clone();
+        let mut encoder = Encoder::default();
+        let mut heartbeat_due = tokio::time::Instant::now();
+        loop {
+            if let Some(keys) = listed.borrow_and_update().as_ref() {
+                encoder.server_lists(keys);
+            }
+            let snapshot = Arc::clone(&snapshots.borrow_and_update());
+            let heartbeat = tokio::time::Instant::now() >= heartbeat_due;
+            for report in encoder.encode(&snapshot, heartbeat) {
+                // The receiving half reports why the stream closed.
+                let Ok(slot) = reports.reserve().await else { return std::future::pending().await };
+                let health = self.client.health();
+                slot.send(ClusterReport {
+                    cluster: self.cluster.clone(),
+                    agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+                    api_age_ms: health.answered.map(|at| at.elapsed().as_millis() as u64),
+                    api_error: health.error.clone(),
+                    ..report
+                });
+                heartbeat_due = tokio::time::Instant::now() + HEARTBEAT;
+            }
+            tokio::select! {
+                Ok(()) = snapshots.changed() => {}
+                Ok(()) = listed.changed() => {}
+                () = tokio::time::sleep_until(heartbeat_due) => {}
+            }
+        }
+    }
+}

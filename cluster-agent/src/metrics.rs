@@ -1,0 +1,120 @@
+//! `/metrics`, `/healthz` and `/readyz`.
+
+use crate::desired::Desired;
+use crate::reports::Snapshot;
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::routing::get;
+use prometheus::{Gauge, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_identity::Identity;
+use tidegate_kubernetes::{Client, WriteError};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+const READY_API_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// Counters. Gauges are read from the current state at each scrape.
+#[derive(Debug)]
+pub(crate) struct Metrics {
+    writes: IntCounterVec,
+}
+
+impl Metrics {
+    pub(crate) fn new() -> prometheus::Result<Self> {
+        let writes = IntCounterVec::new(Opts::new("writes_total", "Patches by result."), &["result"])?;
+        for result in ["ok", "outdated", "denied", "refused", "unavailable"] {
+            writes.with_label_values(&[result]).reset();
+        }
+        Ok(Self { writes })
+    }
+
+    pub(crate) fn count_write(&self, result: &Result<u64, WriteError>) {
+        let label = match result {
+            Ok(_) => "ok",
+            Err(WriteError::Outdated) => "outdated",
+            Err(WriteError::Denied) => "denied",
+            Err(WriteError::Refused(_)) => "refused",
+            Err(WriteError::Unavailable(_)) => "unavailable",
+        };
+        self.writes.with_label_values(&[label]).inc();
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Status {
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) client: Client,
+    pub(crate) identity: Option<Arc<Identity>>,
+    pub(crate) desired: watch::Receiver<Desired>,
+    pub(crate) snapshots: watch::Receiver<Arc<Snapshot>>,
+}
+
+impl Status {
+    fn page(&self) -> prometheus::Result<String> {
+        let registry = Registry::new_custom(Some("tidegate_cluster_agent".to_owned()), None)?;
+        registry.register(Box::new(self.metrics.writes.clone()))?;
+        let desired = self.desired.borrow().clone();
+        let age = self.client.health().answered.map_or(f64::INFINITY, |at| at.elapsed().as_secs_f64());
+        for (name, help, value) in [
+            ("api_age_seconds", "Time since the Kubernetes API last answered.", age),
+            ("servers_connected", "Servers with an open stream.", desired.servers_connected() as f64),
+            ("leader_connected", "1 while the leader is connected.", f64::from(desired.leader_connected())),
+            ("term", "Term of the desired state in effect.", desired.state.term as f64),
+            ("generation", "Generation of the desired state in effect.", desired.state.generation as f64),
+        ] {
+            let gauge = Gauge::new(name, help)?;
+            gauge.set(value);
+            registry.register(Box::new(gauge))?;
+        }
+        let per_workload = |name: &str, help: &str, label| {
+            let gauges = IntGaugeVec::new(Opts::new(name, help), &["namespace", "deployment", label])?;
+            registry.register(Box::new(gauges.clone())).map(|()| gauges)
+        };
+        let pods = per_workload("pods", "Pods of a workload by state.", "state")?;
+        let problems = per_workload("problems", "Problems of a workload by kind.", "kind")?;
+        let snapshot = Arc::clone(&self.snapshots.borrow());
+        for report in snapshot.workloads.values().map(|observation| &observation.report) {
+            let (namespace, deployment) = (report.namespace.as_str(), report.deployment.as_str());
+            for (state, count) in [
+                ("requested", report.replicas),
+                ("ready", report.ready),
+                ("running", report.running),
+                ("unschedulable", report.unschedulable),
+                ("terminating", report.terminating),
+            ] {
+                pods.with_label_values(&[namespace, deployment, state]).set(count.into());
+            }
+            for problem in &report.problems {
+                let kind = problem.kind().as_str_name().trim_start_matches("KIND_").to_lowercase();
+                problems.with_label_values(&[namespace, deployment, &kind]).inc();
+            }
+        }
+        let certificates = self.identity.as_ref().map(|identity| identity.page()).unwrap_or_default();
+        Ok(TextEncoder::new().encode_to_string(&registry.gather())? + &certificates)
+    }
+}
+
+async fn page(State(status): State<Status>) -> Result<String, (StatusCode, String)> {
+    status.page().map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+}
+
+async fn ready(State(status): State<Status>) -> (StatusCode, String) {
+    let health = status.client.health();
+    if health.answered.is_none_or(|at| at.elapsed() > READY_API_AGE_MAX) {
+        (StatusCode::SERVICE_UNAVAILABLE, format!("no recent answer from the API. {}\n", health.error))
+    } else if status.desired.borrow().servers_connected() == 0 {
+        (StatusCode::SERVICE_UNAVAILABLE, "no server is connected: check --server and the agent's log\n".to_owned())
+    } else {
+        (StatusCode::OK, "ok\n".to_owned())
+    }
+}
+
+pub(crate) async fn serve(listener: TcpListener, status: Status) {
+    let routes = Router::new().route("/metrics", get(page)).route("/healthz", get(async || "ok\n"));
+    if let Err(error) = axum::serve(listener, routes.route("/readyz", get(ready)).with_state(status)).await {
+        tracing::error!(%error, "the metrics listener failed");
+    }
+}

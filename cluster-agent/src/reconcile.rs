@@ -1,0 +1,135 @@
+//! The main loop: observes each workload, starts its writes and publishes a snapshot for the streams.
+
+use crate::Key;
+use crate::desired::Desired;
+use crate::metrics::Metrics;
+use crate::reports::Snapshot;
+use crate::scaling::{Goal, Scaling};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tidegate_kubernetes::{Client, Cluster, Observation, Tracker, Write, WriteError, problems};
+use tidegate_proto::v1::DesiredWorkload;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+/// Changes within this time are handled in one pass.
+const PASS_GAP: Duration = Duration::from_millis(20);
+/// Retries and pauses end by the clock, without an event.
+const IDLE_PASS: Duration = Duration::from_millis(500);
+/// Beyond this, workloads of lower priority wait. Each write needs a connection of its own.
+const WRITES_IN_FLIGHT_MAX: usize = 64;
+
+struct Workload {
+    tracker: Tracker,
+    scaling: Scaling,
+    last: Option<Arc<Observation>>,
+}
+
+pub(crate) struct Reconciler {
+    client: Client,
+    cluster: Cluster,
+    changed: Arc<Notify>,
+    metrics: Arc<Metrics>,
+    workloads: BTreeMap<Key, Workload>,
+    writes: JoinSet<(Key, Result<u64, WriteError>)>,
+    /// Outlives a workload's removal, so that a late result is never taken for that of a newer write.
+    writing: BTreeSet<Key>,
+}
+
+impl Reconciler {
+    pub(crate) fn new(client: Client, metrics: Arc<Metrics>) -> Self {
+        let changed = Arc::new(Notify::new());
+        let cluster = Cluster::start(client.clone(), Arc::clone(&changed));
+        let (workloads, writes, writing) = Default::default();
+        Self { client, cluster, changed, metrics, workloads, writes, writing }
+    }
+
+    /// Returns only if a write panics.
+    pub(crate) async fn run(mut self, mut desired: watch::Receiver<Desired>, publish: watch::Sender<Arc<Snapshot>>) {
+        loop {
+            let latest = desired.borrow_and_update().clone();
+            publish.send_replace(Arc::new(self.pass(&latest)));
+            sleep(PASS_GAP).await;
+            let mut finished = tokio::select! {
+                Some(finished) = self.writes.join_next() => Some(finished),
+                Ok(()) = desired.changed() => None,
+                () = self.changed.notified() => None,
+                () = sleep(IDLE_PASS) => None,
+            };
+            while let Some(joined) = finished.take().or_else(|| self.writes.try_join_next()) {
+                let Ok((key, result)) = joined else { return };
+                self.metrics.count_write(&result);
+                self.writing.remove(&key);
+                if let Some(workload) = self.workloads.get_mut(&key) {
+                    workload.scaling.finish(Instant::now(), result);
+                }
+            }
+        }
+    }
+
+    fn pass(&mut self, desired: &Desired) -> Snapshot {
+        // Dropped last, so that a watch which an old and a new workload share keeps running.
+        let mut previous = std::mem::take(&mut self.workloads);
+        let mut snapshot = Snapshot { free: self.cluster.free(), workloads: BTreeMap::new() };
+        for spec in &desired.state.workloads {
+            let key = (spec.namespace.clone(), spec.deployment.clone());
+            if spec.namespace.is_empty() || spec.deployment.is_empty() || self.workloads.contains_key(&key) {
+                continue;
+            }
+            let track = || Tracker::new(&self.cluster, spec);
+            let mut workload = match previous.remove(&key) {
+                Some(known) if known.tracker.tracks(spec) => known,
+                Some(known) => Workload { tracker: track(), scaling: known.scaling, last: None },
+                None => Workload { tracker: track(), scaling: Scaling::default(), last: None },
+            };
+            self.reconcile(desired, spec, &key, &mut workload);
+            snapshot.workloads.extend(workload.last.clone().map(|last| (key.clone(), last)));
+            self.workloads.insert(key, workload);
+        }
+        snapshot
+    }
+
+    fn reconcile(&mut self, desired: &Desired, spec: &DesiredWorkload, key: &Key, workload: &mut Workload) {
+        let Some(mut observation) = workload.tracker.observe(&self.cluster) else { return };
+        let goal = Goal {
+            scaler: spec.scaler(),
+            replicas: spec.replicas,
+            forbidden: spec.forbidden,
+            fence: desired.fence(),
+            leader_connected: desired.leader_connected(),
+        };
+        let may_start = self.writing.len() < WRITES_IN_FLIGHT_MAX && !self.writing.contains(key);
+        let decision = workload.scaling.decide(Instant::now(), &goal, &observation.targets, may_start);
+        if let Some(write) = decision.write {
+            self.start_write(key.clone(), write);
+        }
+        let found = &mut observation.report.problems;
+        found.extend(decision.problems);
+        found.extend((desired.only_stale_leaders() && spec.replicas.is_some()).then(problems::stale_leader));
+        problems::sort(found);
+        let known = workload.last.as_ref().map_or(&[][..], |last| &last.report.problems);
+        for problem in found.iter().filter(|problem| !known.contains(problem)) {
+            tracing::warn!(kind = ?problem.kind(), "{}", problem.message);
+        }
+        workload.last = Some(Arc::new(observation));
+    }
+
+    fn start_write(&mut self, key: Key, write: Write) {
+        let client = self.client.clone();
+        self.writing.insert(key.clone());
+        self.writes.spawn(async move {
+            let result = client.write(&write).await;
+            let Write { object, setting, fence } = write;
+            match &result {
+                Ok(_) => {
+                    tracing::info!(%object, from = object.value, to = ?setting, fence.term, fence.generation, "scaled")
+                }
+                Err(WriteError::Outdated) => tracing::debug!(%object, "changed meanwhile; deciding again"),
+                Err(error) => tracing::warn!(%object, %error, "write failed"),
+            }
+            (key, result)
+        });
+    }
+}

@@ -1,0 +1,226 @@
+//! The state machine against objects that a test edits by hand.
+
+use super::*;
+use ScalableKind::{Deployment, HorizontalPodAutoscaler, ScaledObject};
+use Setting::Number;
+use tidegate_kubernetes::Manager;
+use tidegate_proto::v1::workload_problem::Kind;
+
+struct Fixture {
+    scaling: Scaling,
+    now: Instant,
+    goal: Goal,
+    targets: Targets,
+}
+
+impl Fixture {
+    /// A Deployment of 2 replicas, and an autoscaler from 2 to 20 if the scaler needs one.
+    fn new(scaler: Scaler, wanted: u32) -> Self {
+        let object = |kind, max| Scalable { kind, name: "api".into(), value: 2, max, ..Scalable::default() };
+        let autoscaler = match scaler {
+            Scaler::Hpa => Some(object(HorizontalPodAutoscaler, Some(20))),
+            Scaler::Keda => Some(object(ScaledObject, Some(20))),
+            Scaler::Nobody | Scaler::Tidegate => None,
+        };
+        let fence = Fence { term: 7, generation: 1 };
+        Self {
+            scaling: Scaling::default(),
+            now: Instant::now(),
+            goal: Goal { scaler, replicas: Some(wanted), forbidden: false, fence, leader_connected: true },
+            targets: Targets { deployment: Some(object(Deployment, None)), autoscaler, current: true },
+        }
+    }
+
+    fn decide(&mut self) -> Decision {
+        self.scaling.decide(self.now, &self.goal, &self.targets, true)
+    }
+
+    fn deployment(&mut self) -> &mut Scalable {
+        self.targets.deployment.as_mut().unwrap()
+    }
+
+    /// Applies writes until none is left, and returns them.
+    fn settle(&mut self) -> Vec<(ScalableKind, Setting)> {
+        let mut writes = Vec::new();
+        while let Some(write) = self.decide().write {
+            let is_deployment = write.object.kind == Deployment;
+            let object = if is_deployment { &mut self.targets.deployment } else { &mut self.targets.autoscaler };
+            let object = object.as_mut().unwrap();
+            match write.setting {
+                Number(number) => (object.value, object.pause) = (number, Pause::None),
+                Setting::Pause => object.pause = Pause::Agent,
+            }
+            (object.version, object.fence, object.managers) = (object.version + 1, write.fence, Vec::new());
+            self.scaling.finish(self.now, Ok(object.version));
+            writes.push((write.object.kind, write.setting));
+            assert!(writes.len() < 5, "{writes:?}");
+        }
+        writes
+    }
+
+    fn git_sets(&mut self, replicas: u32) {
+        let object = self.deployment();
+        (object.value, object.version) = (replicas, object.version + 1);
+        object.managers = vec![Manager { name: "argocd".into(), applies: true }];
+    }
+
+    fn problem(&mut self, kind: Kind) -> Option<String> {
+        let problems = self.scaling.decide(self.now, &self.goal, &self.targets, false).problems;
+        problems.into_iter().find(|problem| problem.kind() == kind).map(|problem| problem.message)
+    }
+
+    fn in_conflict() -> Self {
+        let mut f = Self::new(Scaler::Tidegate, 9);
+        for _ in 0..2 {
+            assert_eq!(f.settle(), [(Deployment, Number(9))]);
+            f.git_sets(2);
+        }
+        assert_eq!(f.settle(), []);
+        f
+    }
+}
+
+#[test]
+fn nothing_is_written_without_a_count_a_current_list_or_a_scaler() {
+    let edits: [fn(&mut Fixture); 5] = [
+        |f| f.goal.replicas = None,
+        |f| f.targets.current = false,
+        |f| f.targets.deployment = None,
+        |f| f.goal.forbidden = true,
+        |f| (f.goal.scaler, f.goal.forbidden, f.goal.replicas) = (Scaler::Nobody, true, Some(0)),
+    ];
+    for edit in edits {
+        let mut f = Fixture::new(Scaler::Tidegate, 9);
+        edit(&mut f);
+        assert_eq!(f.settle(), []);
+    }
+}
+
+#[test]
+fn without_a_leader_counts_rise_but_never_fall() {
+    let mut f = Fixture::new(Scaler::Tidegate, 1);
+    f.goal.leader_connected = false;
+    assert_eq!(f.settle(), []);
+    f.goal.replicas = Some(3);
+    assert_eq!(f.settle(), [(Deployment, Number(3))]);
+
+    let mut f = Fixture::new(Scaler::Keda, 0);
+    (f.goal.leader_connected, f.goal.forbidden) = (false, true);
+    assert_eq!(f.settle(), []);
+}
+
+#[test]
+fn newer_term_on_the_object_blocks_the_write() {
+    let mut f = Fixture::new(Scaler::Tidegate, 9);
+    f.deployment().fence = Fence { term: 8, generation: 0 };
+    assert_eq!(f.settle(), []);
+    assert!(f.problem(Kind::WriteRefused).unwrap().contains("newer term"));
+    f.goal.fence.term = 8;
+    assert_eq!(f.settle(), [(Deployment, Number(9))]);
+}
+
+#[test]
+fn lagging_watch_is_neither_an_undo_nor_a_reason_to_write_again() {
+    let mut f = Fixture::new(Scaler::Tidegate, 9);
+    assert!(f.decide().write.is_some());
+    assert!(f.decide().write.is_none());
+    f.scaling.finish(f.now, Ok(5));
+    f.deployment().version = 4;
+    assert!(f.decide().write.is_none());
+    assert!(f.scaling.last_undo.is_empty());
+    f.now += ECHO_TIMEOUT;
+    assert!(f.decide().write.is_some());
+}
+
+#[test]
+fn second_undo_is_a_conflict_that_is_retried_after_a_pause() {
+    let mut f = Fixture::in_conflict();
+    assert!(f.problem(Kind::Conflict).unwrap().contains("`argocd`"));
+    f.goal.replicas = Some(10);
+    assert_eq!(f.settle(), []);
+    f.now += CONFLICT_PAUSE;
+    assert_eq!(f.settle(), [(Deployment, Number(10))]);
+    assert_eq!(f.problem(Kind::Conflict), None);
+}
+
+#[test]
+fn conflict_ends_when_the_other_manager_drops_the_field() {
+    let mut f = Fixture::in_conflict();
+    f.git_sets(1);
+    f.deployment().managers.clear();
+    assert_eq!(f.settle(), [(Deployment, Number(9))]);
+}
+
+#[test]
+fn rare_undos_and_recreated_objects_are_no_conflict() {
+    let mut f = Fixture::new(Scaler::Tidegate, 9);
+    for round in 0..6 {
+        assert_eq!(f.settle(), [(Deployment, Number(9))]);
+        f.git_sets(2);
+        if round < 3 {
+            f.now += UNDO_WINDOW;
+        } else {
+            f.deployment().uid = round.to_string();
+        }
+    }
+}
+
+#[test]
+fn apply_manager_is_a_warning_before_any_write() {
+    let mut f = Fixture::new(Scaler::Tidegate, 2);
+    f.git_sets(2);
+    assert!(f.problem(Kind::Warning).unwrap().contains("`argocd` sets `spec.replicas`"));
+}
+
+#[test]
+fn competing_hpa_is_reported_and_not_fought() {
+    let mut f = Fixture::new(Scaler::Hpa, 9);
+    f.goal.scaler = Scaler::Tidegate;
+    assert_eq!(f.settle(), []);
+    assert!(f.problem(Kind::Conflict).unwrap().contains("HorizontalPodAutoscaler"));
+}
+
+#[test]
+fn hpa_floor_is_clamped_and_replicas_are_raised_once() {
+    let mut f = Fixture::new(Scaler::Hpa, 50);
+    assert_eq!(f.settle(), [(HorizontalPodAutoscaler, Number(20)), (Deployment, Number(20))]);
+    f.git_sets(5);
+    assert_eq!(f.settle(), []);
+    f.goal.replicas = Some(0);
+    assert_eq!(f.settle(), [(HorizontalPodAutoscaler, Number(1))]);
+    f.goal.replicas = Some(20);
+    assert_eq!(f.settle(), [(HorizontalPodAutoscaler, Number(20)), (Deployment, Number(20))]);
+}
+
+#[test]
+fn forbidden_cluster_is_emptied_under_an_hpa_and_woken_when_permitted() {
+    let mut f = Fixture::new(Scaler::Hpa, 0);
+    f.goal.forbidden = true;
+    assert_eq!(f.settle(), [(Deployment, Number(0))]);
+    (f.goal.forbidden, f.goal.replicas) = (false, Some(2));
+    assert_eq!(f.settle(), [(Deployment, Number(2))]);
+}
+
+#[test]
+fn forbidden_cluster_pauses_keda_until_it_is_permitted() {
+    let mut f = Fixture::new(Scaler::Keda, 0);
+    for _ in 0..3 {
+        (f.goal.forbidden, f.goal.replicas) = (true, Some(0));
+        assert_eq!(f.settle(), [(ScaledObject, Setting::Pause), (Deployment, Number(0))]);
+        (f.goal.forbidden, f.goal.replicas) = (false, Some(2));
+        assert_eq!(f.settle(), [(ScaledObject, Number(2))]);
+        f.git_sets(2);
+    }
+}
+
+#[test]
+fn refused_write_is_reported_and_retried_later() {
+    let mut f = Fixture::new(Scaler::Tidegate, 9);
+    assert!(f.decide().write.is_some());
+    f.scaling.finish(f.now, Err(WriteError::Denied));
+    assert_eq!(f.settle(), []);
+    assert!(f.problem(Kind::Permission).unwrap().contains("patch deployments.apps"));
+    f.now += RETRY_REFUSED;
+    assert_eq!(f.settle(), [(Deployment, Number(9))]);
+    assert_eq!(f.problem(Kind::Permission), None);
+}

@@ -1,0 +1,74 @@
+//! A set of addresses whose snapshots are cheap to take and to compare.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// Addresses with their number of users: pods on the host network, or an old and a new pod, can share one.
+type Shard = BTreeMap<SocketAddr, u32>;
+
+/// A copy-on-write set in up to 256 shards. Clones share unchanged shards, and a comparison skips those.
+#[derive(Debug, Clone, Default)]
+pub struct AddressSet(Arc<BTreeMap<u8, Arc<Shard>>>);
+
+pub(crate) fn stable_hash(value: impl std::hash::Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+impl AddressSet {
+    fn shard(&mut self, address: SocketAddr) -> &mut Shard {
+        Arc::make_mut(Arc::make_mut(&mut self.0).entry(stable_hash(address) as u8).or_default())
+    }
+
+    pub(crate) fn insert(&mut self, address: SocketAddr) {
+        *self.shard(address).entry(address).or_default() += 1;
+    }
+
+    pub(crate) fn remove(&mut self, address: SocketAddr) {
+        let shard = self.shard(address);
+        if let Some(users @ 2..) = shard.remove(&address) {
+            shard.insert(address, users - 1);
+        }
+    }
+
+    /// The addresses that are in this set and not in `other`.
+    #[must_use]
+    pub fn difference(&self, other: &Self) -> Vec<SocketAddr> {
+        let mut only = Vec::new();
+        if Arc::ptr_eq(&self.0, &other.0) {
+            return only;
+        }
+        for (index, ours) in self.0.iter() {
+            match other.0.get(index) {
+                Some(theirs) if Arc::ptr_eq(ours, theirs) => {}
+                Some(theirs) => only.extend(ours.keys().filter(|address| !theirs.contains_key(address))),
+                None => only.extend(ours.keys()),
+            }
+        }
+        only
+    }
+}
+
+impl FromIterator<SocketAddr> for AddressSet {
+    fn from_iter<I: IntoIterator<Item = SocketAddr>>(addresses: I) -> Self {
+        let mut set = Self::default();
+        addresses.into_iter().for_each(|address| set.insert(address));
+        set
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_change_copies_one_shard_and_leaves_the_snapshot_alone() {
+        let address = |n: u32| SocketAddr::from((n.to_be_bytes(), 80));
+        let before: AddressSet = (0..10_000).map(address).collect();
+        let mut after = before.clone();
+        after.remove(address(7));
+        assert_eq!(before.0.values().zip(after.0.values()).filter(|(a, b)| !Arc::ptr_eq(a, b)).count(), 1);
+        assert_eq!((before.difference(&after), after.difference(&before)), (vec![address(7)], vec![]));
+    }
+}

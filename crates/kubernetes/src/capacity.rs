@@ -1,0 +1,189 @@
+//! Nodes, their free resources, and how many pods of a template fit on them.
+
+use crate::object::{Condition, Entry, Kind, Labels, Object, Projection, is_true, saturate};
+use crate::pods::Pod;
+use crate::resources::Resources;
+use crate::store::Store;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
+use kube::core::{Expression, SelectorExt};
+use serde::Deserialize;
+use std::collections::HashMap;
+use std::sync::Arc;
+use tidegate_proto::v1::FreeCapacity;
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct RawSpec {
+    unschedulable: bool,
+    taints: Vec<Taint>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct RawStatus {
+    allocatable: Resources,
+    conditions: Vec<Condition>,
+}
+
+/// A taint, or with `operator` a toleration.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub(crate) struct Taint {
+    key: String,
+    value: String,
+    effect: String,
+    operator: String,
+}
+
+impl Taint {
+    fn tolerates(&self, taint: &Self) -> bool {
+        (self.effect.is_empty() || self.effect == taint.effect)
+            && (self.key.is_empty() || self.key == taint.key)
+            && (self.operator == "Exists" || self.value == taint.value)
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Node {
+    name: String,
+    schedulable: bool,
+    labels: Labels,
+    taints: Vec<Taint>,
+    allocatable: Resources,
+}
+
+impl Projection for Node {
+    type Raw = Object<RawSpec, RawStatus>;
+    const KIND: Kind = Kind::new("", "v1", "nodes");
+
+    fn project(Object { mut metadata, mut spec, status }: Self::Raw) -> Entry<Self> {
+        spec.taints.retain(|taint| taint.effect != "PreferNoSchedule");
+        let node = Self {
+            name: metadata.name.clone(),
+            schedulable: !spec.unschedulable && is_true(&status.conditions, "Ready"),
+            labels: std::mem::take(&mut metadata.labels),
+            taints: spec.taints,
+            allocatable: status.allocatable,
+        };
+        metadata.entry(String::new(), node)
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct AffinityTerm {
+    match_expressions: Vec<LabelSelectorRequirement>,
+}
+
+/// The constraints of a pod template on nodes.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Scheduling {
+    pub(crate) requests: Resources,
+    pub(crate) node_selector: Labels,
+    pub(crate) tolerations: Vec<Taint>,
+    /// Required node affinity: one term must match.
+    pub(crate) affinity: Vec<AffinityTerm>,
+}
+
+impl Scheduling {
+    fn admits(&self, node: &Node) -> bool {
+        // `Gt` and `Lt` are no label selector operators, and are taken to match.
+        let holds = |rule: &LabelSelectorRequirement| {
+            Expression::try_from(rule.clone()).ok().is_none_or(|expression| expression.matches(&node.labels))
+        };
+        self.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
+            && node.taints.iter().all(|taint| self.tolerations.iter().any(|toleration| toleration.tolerates(taint)))
+            && (self.affinity.is_empty() || self.affinity.iter().any(|term| term.match_expressions.iter().all(holds)))
+    }
+}
+
+#[derive(Debug)]
+struct FreeNode {
+    node: Arc<Node>,
+    resources: Resources,
+    pods: u64,
+}
+
+/// A snapshot of the ready and schedulable nodes.
+#[derive(Debug)]
+pub(crate) struct Capacity {
+    nodes: Vec<FreeNode>,
+    pub(crate) total: FreeCapacity,
+}
+
+impl Capacity {
+    pub(crate) fn of(nodes: &Store<Node>, pods: &Store<Pod>) -> Self {
+        let mut free = HashMap::new();
+        nodes.for_each(|node| {
+            if node.schedulable {
+                let (resources, pods) = (node.allocatable.clone(), node.allocatable.get("pods") / 1000);
+                free.insert(node.name.clone(), FreeNode { node: Arc::clone(node), resources, pods });
+            }
+        });
+        pods.for_each(|pod| {
+            if let Some(node) = free.get_mut(&pod.node) {
+                node.resources.combine(&pod.requests, u64::saturating_sub);
+                node.pods = node.pods.saturating_sub(1);
+            }
+        });
+        let nodes: Vec<FreeNode> = free.into_values().collect();
+        let sum = |of: fn(&FreeNode) -> u64| nodes.iter().map(of).fold(0, u64::saturating_add);
+        let total = FreeCapacity {
+            nodes: saturate(nodes.len()),
+            pods: saturate(sum(|node| node.pods)),
+            cpu_millis: sum(|node| node.resources.cpu),
+            memory_bytes: sum(|node| node.resources.memory / 1000),
+        };
+        Self { nodes, total }
+    }
+
+    /// Counts node by node: free resources that are scattered over many nodes hold no pod.
+    pub(crate) fn headroom(&self, pod: &Scheduling) -> u32 {
+        let eligible = self.nodes.iter().filter(|free| pod.admits(&free.node));
+        let fitting = eligible.map(|free| free.resources.fits(&pod.requests).unwrap_or(u64::MAX).min(free.pods));
+        saturate(fitting.fold(0, u64::saturating_add))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::project;
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn headroom_is_counted_node_by_node_on_eligible_nodes() {
+        let (nodes, pods) = (Store::default(), Store::default());
+        for (name, ready, spec) in [
+            ("a", "True", json!({})),
+            ("b", "True", json!({"taints": [{"key": "soft", "effect": "PreferNoSchedule"}]})),
+            ("tainted", "True", json!({"taints": [{"key": "gpu", "value": "yes", "effect": "NoSchedule"}]})),
+            ("cordoned", "True", json!({"unschedulable": true})),
+            ("lost", "Unknown", json!({})),
+        ] {
+            let status =
+                json!({"allocatable": {"cpu": "3", "pods": "10"}, "conditions": [{"type": "Ready", "status": ready}]});
+            let metadata = json!({"name": name, "labels": {"pool": name}});
+            nodes.insert(project(json!({"metadata": metadata, "spec": spec, "status": status})));
+        }
+        let containers = json!([{"resources": {"requests": {"cpu": "1500m"}}}]);
+        pods.insert(project(json!({"spec": {"nodeName": "a", "containers": containers}})));
+        let capacity = Capacity::of(&nodes, &pods);
+        assert_eq!(capacity.total, FreeCapacity { nodes: 3, pods: 29, cpu_millis: 7500, memory_bytes: 0 });
+
+        let mut pod = Scheduling::default();
+        assert_eq!(capacity.headroom(&pod), 19);
+        pod.requests = from_value(json!({"cpu": "2"})).unwrap();
+        assert_eq!(capacity.headroom(&pod), 1);
+        pod.tolerations = from_value(json!([{"key": "gpu", "operator": "Exists"}])).unwrap();
+        assert_eq!(capacity.headroom(&pod), 2);
+        let rule = json!({"key": "pool", "operator": "NotIn", "values": ["b"]});
+        pod.affinity = from_value(json!([{"matchExpressions": [rule]}])).unwrap();
+        assert_eq!(capacity.headroom(&pod), 1);
+        pod.node_selector.insert("pool".into(), "a".into());
+        assert_eq!(capacity.headroom(&pod), 0);
+        let gpu =
+            Scheduling { requests: from_value(json!({"example.com/gpu": "1"})).unwrap(), ..Scheduling::default() };
+        assert_eq!(capacity.headroom(&gpu), 0);
+    }
+}

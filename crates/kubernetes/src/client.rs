@@ -1,0 +1,113 @@
+//! The connection to the API, and the check that it answers.
+
+use arc_swap::ArcSwap;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{MissedTickBehavior, timeout};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// No usable credentials were found.
+#[derive(Debug, thiserror::Error)]
+#[error("no Kubernetes credentials: {0}. Run in a pod with a service account, or pass --kubeconfig and --context")]
+pub struct ConnectError(String);
+
+/// The outcome of the periodic check.
+#[derive(Debug, Clone, Default)]
+pub struct ApiHealth {
+    /// The last successful check.
+    pub answered: Option<Instant>,
+    /// Why the latest check failed, with the fix; empty if it succeeded.
+    pub error: String,
+}
+
+/// A client of one cluster's API. Clones share connections.
+#[derive(Clone)]
+pub struct Client {
+    pub(crate) kube: kube::Client,
+    url: String,
+    health: Arc<ArcSwap<ApiHealth>>,
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Client").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    /// Reads the given kubeconfig, or else the default one or the pod's service account. Sends no request.
+    ///
+    /// # Errors
+    /// [`ConnectError`] if the credentials cannot be read.
+    pub async fn new(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Self, ConnectError> {
+        let failed = |error: &dyn std::fmt::Display| ConnectError(error.to_string());
+        let options = KubeConfigOptions { context: context.map(str::to_owned), ..KubeConfigOptions::default() };
+        let mut config = match (kubeconfig, context) {
+            (Some(path), _) => {
+                let file = Kubeconfig::read_from(path).map_err(|e| failed(&e))?;
+                kube::Config::from_custom_kubeconfig(file, &options).await.map_err(|e| failed(&e))?
+            }
+            (None, Some(_)) => kube::Config::from_kubeconfig(&options).await.map_err(|e| failed(&e))?,
+            (None, None) => kube::Config::infer().await.map_err(|e| failed(&e))?,
+        };
+        // Hidden retries would send a write long after a newer one was decided.
+        config.default_retry = false;
+        config.connect_timeout = Some(CONNECT_TIMEOUT);
+        let url = config.cluster_url.to_string();
+        Ok(Self { kube: kube::Client::try_from(config).map_err(|e| failed(&e))?, url, health: Arc::default() })
+    }
+
+    /// The latest result of [`Self::monitor`].
+    #[must_use]
+    pub fn health(&self) -> Arc<ApiHealth> {
+        self.health.load_full()
+    }
+
+    /// Checks the API every second, because a quiet watch cannot be told from a dead one. Never returns.
+    pub async fn monitor(self) {
+        let mut ticks = tokio::time::interval(CHECK_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let before = self.health();
+            let health = match self.check().await {
+                Ok(()) => ApiHealth { answered: Some(Instant::now()), error: String::new() },
+                Err(reason) => ApiHealth {
+                    answered: before.answered,
+                    error: format!("the Kubernetes API at {} {reason}", self.url),
+                },
+            };
+            if health.error.is_empty() && (before.answered.is_none() || !before.error.is_empty()) {
+                tracing::info!(url = self.url, "the Kubernetes API answers");
+            } else if health.error != before.error {
+                tracing::warn!("{}", health.error);
+            }
+            self.health.store(Arc::new(health));
+        }
+    }
+
+    /// `/livez` covers etcd, which `/version` does not, and every authenticated user may read it.
+    async fn check(&self) -> Result<(), String> {
+        const REACH: &str = "check the control plane and the agent's network path to it";
+        let mut request = http::Request::new(Vec::new());
+        *request.uri_mut() = http::Uri::from_static("/livez");
+        match timeout(CHECK_TIMEOUT, self.kube.request_text(request)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(kube::Error::Api(status))) => Err(match status.code {
+                401 => "rejects the agent's credentials: renew its token or kubeconfig".to_owned(),
+                403 => "denies `get /livez`: apply the ClusterRole of deploy/kubernetes/rbac.yaml".to_owned(),
+                code => format!("answers /livez with status {code}: check the API server and its etcd"),
+            }),
+            Ok(Err(error)) => {
+                let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+                Err(format!("is unreachable ({}): {REACH}", causes.last().unwrap_or(&error)))
+            }
+            Err(_) => Err(format!("does not answer in time: {REACH}")),
+        }
+    }
+}

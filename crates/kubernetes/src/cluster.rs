@@ -1,0 +1,94 @@
+//! The watches of one cluster, shared between workloads, and its free capacity.
+
+use crate::capacity::{Capacity, Node};
+use crate::client::Client;
+use crate::object::Projection;
+use crate::pods::Pod;
+use crate::resolver::Resolver;
+use crate::store::ListState;
+use crate::watch::Watch;
+use arc_swap::ArcSwapOption;
+use dashmap::DashMap;
+use std::any::{Any, TypeId};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tidegate_proto::v1::FreeCapacity;
+use tokio::sync::Notify;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Capacity is a sum over all pods, so it is not recomputed for each of their changes.
+const CAPACITY_EVERY: Duration = Duration::from_millis(250);
+
+/// A live view of a cluster. Dropping it and its trackers ends all watches.
+#[derive(Debug)]
+pub struct Cluster {
+    client: Client,
+    changed: Arc<Notify>,
+    /// Watches by namespace and resolvers by hostname. Each runs for as long as a tracker holds it.
+    shared: DashMap<(TypeId, String), Weak<dyn Any + Send + Sync>>,
+    pub(crate) nodes: Arc<Watch<Node>>,
+    pub(crate) pods: Arc<Watch<Pod>>,
+    pub(crate) capacity: Arc<ArcSwapOption<Capacity>>,
+    _capacity_task: AbortOnDropHandle<()>,
+}
+
+impl Cluster {
+    /// Starts the cluster-wide watches. `changed` is notified whenever an observation may have changed.
+    #[must_use]
+    pub fn start(client: Client, changed: Arc<Notify>) -> Self {
+        let nodes = Arc::new(Watch::start(client.kube.clone(), None, Arc::clone(&changed)));
+        let pods = Arc::new(Watch::start(client.kube.clone(), None, Arc::clone(&changed)));
+        let capacity = Arc::new(ArcSwapOption::empty());
+        let task = update_capacity(Arc::clone(&nodes), Arc::clone(&pods), Arc::clone(&capacity), Arc::clone(&changed));
+        let _capacity_task = AbortOnDropHandle::new(tokio::spawn(task));
+        Self { client, changed, shared: DashMap::new(), nodes, pods, capacity, _capacity_task }
+    }
+
+    /// `None` until nodes and pods have been listed, and while that is denied.
+    #[must_use]
+    pub fn free(&self) -> Option<FreeCapacity> {
+        self.capacity.load().as_ref().map(|capacity| capacity.total)
+    }
+
+    pub(crate) fn watch<T: Projection>(&self, namespace: &str) -> Arc<Watch<T>> {
+        self.share(namespace, || Watch::start(self.client.kube.clone(), Some(namespace), Arc::clone(&self.changed)))
+    }
+
+    pub(crate) fn resolver(&self, hostname: &str) -> Arc<Resolver> {
+        self.share(hostname, || Resolver::start(hostname.to_owned(), Arc::clone(&self.changed)))
+    }
+
+    fn share<T: Any + Send + Sync>(&self, name: &str, start: impl FnOnce() -> T) -> Arc<T> {
+        let key = (TypeId::of::<T>(), name.to_owned());
+        if let Some(running) = self.shared.get(&key).and_then(|weak| weak.upgrade()?.downcast().ok()) {
+            return running;
+        }
+        self.shared.retain(|_, weak| weak.strong_count() > 0);
+        let started = Arc::new(start());
+        self.shared.insert(key, Arc::downgrade(&started) as Weak<dyn Any + Send + Sync>);
+        started
+    }
+}
+
+pub(crate) fn has_view(state: &ListState) -> bool {
+    matches!(state, ListState::Current | ListState::Stale | ListState::Failing)
+}
+
+async fn update_capacity(
+    nodes: Arc<Watch<Node>>,
+    pods: Arc<Watch<Pod>>,
+    capacity: Arc<ArcSwapOption<Capacity>>,
+    changed: Arc<Notify>,
+) {
+    let mut computed = None;
+    loop {
+        let revisions =
+            (has_view(&nodes.state()) && has_view(&pods.state())).then(|| (nodes.revision(), pods.revision()));
+        if revisions != computed {
+            computed = revisions;
+            capacity.store(revisions.map(|_| Arc::new(Capacity::of(&nodes, &pods))));
+            changed.notify_one();
+        }
+        tokio::time::sleep(CAPACITY_EVERY).await;
+    }
+}

@@ -1,0 +1,169 @@
+//! Pods, grouped by Deployment, and their counts.
+
+use crate::object::{Condition, Entry, Kind, Meta, Object, Projection, is_true};
+use crate::resources::{PodSpec, Requirements, Resources};
+use crate::store::Group;
+use serde::Deserialize;
+
+/// A crashing container is in `CrashLoopBackOff` only between attempts; after so many restarts it counts throughout.
+const CRASH_RESTARTS: u32 = 3;
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct RawStatus {
+    conditions: Vec<Condition>,
+    container_statuses: Vec<RawContainer>,
+    init_container_statuses: Vec<RawContainer>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct RawContainer {
+    name: String,
+    ready: bool,
+    restart_count: u32,
+    state: RawState,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+struct RawState {
+    waiting: RawWaiting,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+struct RawWaiting {
+    reason: String,
+}
+
+/// Why the named container does not start.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StartFailure {
+    Image(String),
+    Config(String),
+    Crash(String),
+}
+
+impl RawContainer {
+    fn failure(&self) -> Option<StartFailure> {
+        let failure = match self.state.waiting.reason.as_str() {
+            "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull" => StartFailure::Image,
+            "CreateContainerConfigError" | "CreateContainerError" => StartFailure::Config,
+            "CrashLoopBackOff" | "RunContainerError" => StartFailure::Crash,
+            _ if !self.ready && self.restart_count >= CRASH_RESTARTS => StartFailure::Crash,
+            _ => return None,
+        };
+        Some(failure(self.name.clone()))
+    }
+}
+
+/// A pod that has not finished.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Pod {
+    /// Empty until it is bound.
+    pub(crate) node: String,
+    pub(crate) requests: Resources,
+    ready: bool,
+    terminating: bool,
+    unschedulable: bool,
+    failure: Option<StartFailure>,
+}
+
+pub(crate) fn group(namespace: &str, deployment: &str) -> String {
+    format!("{namespace}/{deployment}")
+}
+
+/// A Deployment names its ReplicaSets `NAME-HASH`. Unlike its selector, this still works once it has been deleted.
+fn deployment_of(pod: &Meta) -> Option<&str> {
+    let replica_set = pod.owner_references.iter().find(|owner| owner.kind == "ReplicaSet")?;
+    replica_set.name.strip_suffix(pod.labels.get("pod-template-hash")?.as_str())?.strip_suffix('-')
+}
+
+impl Projection for Pod {
+    type Raw = Object<PodSpec, RawStatus>;
+    const KIND: Kind = Kind::new("", "v1", "pods");
+    const FIELD_SELECTOR: Option<&'static str> = Some("status.phase!=Succeeded,status.phase!=Failed");
+
+    fn project(Object { metadata, spec, status }: Self::Raw) -> Entry<Self> {
+        let terminating = metadata.deletion_timestamp.is_some();
+        let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
+        let unschedulable = status.conditions.iter().any(|c| c.name == "PodScheduled" && c.reason == "Unschedulable");
+        let pod = Self {
+            requests: spec.total(Requirements::requests),
+            ready: !terminating && is_true(&status.conditions, "Ready"),
+            terminating,
+            unschedulable: unschedulable && !terminating && spec.node_name.is_empty(),
+            failure: containers.find_map(RawContainer::failure).filter(|_| !terminating),
+            node: spec.node_name,
+        };
+        let group = group(&metadata.namespace, deployment_of(&metadata).unwrap_or_default());
+        metadata.entry(group, pod)
+    }
+}
+
+/// The pods of one Deployment.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct PodCounts {
+    revision: u64,
+    pub(crate) total: u32,
+    pub(crate) ready: u32,
+    pub(crate) running: u32,
+    pub(crate) unschedulable: u32,
+    pub(crate) terminating: u32,
+    /// The least of all failures, so that it does not depend on the pods' order.
+    pub(crate) failure: Option<StartFailure>,
+}
+
+impl PodCounts {
+    pub(crate) fn update(&mut self, pods: &Group<Pod>) {
+        if self.revision == pods.revision {
+            return;
+        }
+        let failure = pods.items.values().filter_map(|pod| pod.failure.as_ref()).min().cloned();
+        *self = Self { revision: pods.revision, failure, ..Self::default() };
+        for pod in pods.items.values() {
+            self.total += 1;
+            self.ready += u32::from(pod.ready);
+            self.running += u32::from(!pod.node.is_empty());
+            self.unschedulable += u32::from(pod.unschedulable);
+            self.terminating += u32::from(pod.terminating);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::project;
+    use crate::store::Store;
+    use serde_json::json;
+
+    #[test]
+    fn pods_are_counted_for_their_own_deployment_only() {
+        let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        let pending = json!({"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}]});
+        let crashing = json!({"containerStatuses": [{"name": "app", "restartCount": 4, "state": {"running": {}}}]});
+        let store = Store::<Pod>::default();
+        for (name, owner, node, deleted, status) in [
+            ("a", "api-h1", "n", None, &ready),
+            ("b", "api-h1", "n", Some("2026-01-01T00:00:00Z"), &ready),
+            ("c", "api-h1", "", None, &pending),
+            ("d", "api-h1", "n", None, &crashing),
+            ("e", "api-v2-h1", "n", None, &ready),
+        ] {
+            let metadata = json!({
+                "name": name, "namespace": "shop", "deletionTimestamp": deleted, "labels": {"pod-template-hash": "h1"},
+                "ownerReferences": [{"kind": "ReplicaSet", "name": owner}],
+            });
+            store.insert(project(json!({"metadata": metadata, "spec": {"nodeName": node}, "status": status})));
+        }
+        let mut counts = PodCounts::default();
+        store.read("shop/api", |pods| counts.update(pods));
+        assert_eq!(
+            [counts.total, counts.ready, counts.running, counts.unschedulable, counts.terminating],
+            [4, 1, 3, 1, 1]
+        );
+        assert_eq!(counts.failure, Some(StartFailure::Crash("app".into())));
+    }
+}

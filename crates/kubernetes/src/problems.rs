@@ -1,0 +1,206 @@
+//! The text of every problem that the agent reports.
+//!
+//! Each message names the object and the fix. None holds a count, a time or a pod name, because servers write every
+//! change of a message to the journal.
+
+use crate::object::Kind as Resource;
+use crate::pods::StartFailure;
+use crate::scalable::{PAUSED_REPLICAS, Scalable, ScalableKind, TERM};
+use tidegate_proto::v1::WorkloadProblem;
+use tidegate_proto::v1::workload_problem::Kind;
+
+const MESSAGE_BYTES_MAX: usize = 400;
+const RBAC: &str = "deploy/kubernetes";
+
+fn problem(kind: Kind, mut message: String) -> WorkloadProblem {
+    message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+    WorkloadProblem { kind: kind.into(), message }
+}
+
+/// Puts the most serious first, which is the order of the kinds, and drops duplicates.
+pub fn sort(problems: &mut Vec<WorkloadProblem>) {
+    problems.sort_by(|a, b| (a.kind, &a.message).cmp(&(b.kind, &b.message)));
+    problems.dedup();
+}
+
+pub(crate) fn missing(kind: &str, namespace: &str, name: &str) -> WorkloadProblem {
+    let fix = "deploy it to this cluster, or correct its name in Tidegate's configuration";
+    problem(Kind::Missing, format!("{kind} {namespace}/{name} does not exist: {fix}"))
+}
+
+pub(crate) fn missing_port(namespace: &str, service: &str, port: &str) -> WorkloadProblem {
+    let cause =
+        if port.is_empty() { "does not have exactly one TCP port" } else { &format!("has no TCP port `{port}`") };
+    let fix = "set `port` in Tidegate's configuration to the name or number of one of its ports";
+    problem(Kind::Missing, format!("Service {namespace}/{service} {cause}: {fix}"))
+}
+
+pub(crate) fn missing_address(namespace: &str, service: &str) -> WorkloadProblem {
+    let fix = "give it `type: LoadBalancer` or `externalIPs`, or set the Cluster's `gateway` or `reach: pods`";
+    problem(Kind::Missing, format!("Service {namespace}/{service} has no external address: {fix}"))
+}
+
+pub(crate) fn unresolved(namespace: &str, service: &str, hostname: &str) -> WorkloadProblem {
+    let fix = "check the load balancer and the agent's DNS";
+    problem(Kind::Missing, format!("hostname {hostname} of Service {namespace}/{service} does not resolve: {fix}"))
+}
+
+pub(crate) fn missing_autoscaler(kind: ScalableKind, deployment: &Scalable) -> WorkloadProblem {
+    problem(
+        Kind::Missing,
+        format!("no {kind:?} targets {deployment}: create one, or change the Placement's `scaledBy`"),
+    )
+}
+
+pub(crate) fn missing_keda(deployment: &Scalable) -> WorkloadProblem {
+    let fix = "install KEDA, or change the Placement's `scaledBy`";
+    problem(Kind::Missing, format!("{deployment} has no ScaledObject, and the cluster has no such resource: {fix}"))
+}
+
+pub(crate) fn denied(verb: &str, resource: Resource, namespace: &str) -> WorkloadProblem {
+    let (resource, fix) = (resource.qualified(), format!("create the namespace's Role and RoleBinding from {RBAC}"));
+    problem(Kind::Permission, format!("the agent may not {verb} {resource} in namespace {namespace}: {fix}"))
+}
+
+pub(crate) fn headroom_unknown(verb: &str, resource: Resource) -> WorkloadProblem {
+    let (resource, fix) = (resource.qualified(), format!("apply the ClusterRole of {RBAC}/rbac.yaml"));
+    problem(Kind::Warning, format!("the agent may not {verb} {resource} cluster-wide, so headroom is unknown: {fix}"))
+}
+
+pub(crate) fn outdated(resource: Resource, namespace: &str) -> WorkloadProblem {
+    let (resource, fix) = (resource.qualified(), "see the agent's log and the API server's load");
+    let cause = format!("the API keeps failing to list {resource} for namespace {namespace}");
+    problem(Kind::Warning, format!("{cause}, so this report may be outdated: {fix}"))
+}
+
+/// `condition` is the message of `ReplicaFailure`, which names a pod and current use; only the quota's name is taken.
+pub(crate) fn pods_refused(deployment: &Scalable, condition: &str) -> WorkloadProblem {
+    let Scalable { namespace, name, .. } = deployment;
+    let quota = |marker| condition.split_once(marker).and_then(|(_, rest)| rest.split([',', ':']).next());
+    let cause = match (quota("exceeded quota: "), quota("failed quota: ")) {
+        (Some(quota), _) => format!("ResourceQuota {namespace}/{quota} is exhausted; raise it"),
+        (_, Some(quota)) => format!("ResourceQuota {namespace}/{quota} requires requests or limits; set them"),
+        _ => format!("admission refuses them; fix the cause in `kubectl -n {namespace} get deployment {name} -o yaml`"),
+    };
+    problem(Kind::Quota, format!("{deployment} cannot create pods (ReplicaFailure): {cause}"))
+}
+
+pub(crate) fn unschedulable(deployment: &Scalable) -> WorkloadProblem {
+    let fix = "add nodes, or relax the pods' requests, node selector, affinity or tolerations";
+    problem(Kind::Unschedulable, format!("pods of {deployment} fit on no node: {fix}"))
+}
+
+pub(crate) fn not_starting(deployment: &Scalable, failure: &StartFailure) -> WorkloadProblem {
+    let (container, cause) = match failure {
+        StartFailure::Image(name) => (name, "cannot pull its image: check the image name and the pull secrets"),
+        StartFailure::Config(name) => (name, "cannot be created: check that its ConfigMaps and Secrets exist here"),
+        StartFailure::Crash(name) => (name, "keeps crashing: see `kubectl logs --previous`"),
+    };
+    problem(Kind::NotStarting, format!("container `{container}` of {deployment} {cause}"))
+}
+
+pub(crate) fn no_pre_stop(deployment: &Scalable) -> WorkloadProblem {
+    let fix = "add `lifecycle.preStop.sleep` of a few seconds";
+    problem(Kind::Warning, format!("{deployment} has no preStop hook, so a stopping pod may drop requests: {fix}"))
+}
+
+/// RBAC denies the agent's patch.
+#[must_use]
+pub fn write_denied(object: &Scalable) -> WorkloadProblem {
+    denied("patch", object.kind.resource(), &object.namespace)
+}
+
+/// The API refused the agent's patch with `reason`.
+#[must_use]
+pub fn write_refused(object: &Scalable, reason: &str) -> WorkloadProblem {
+    problem(Kind::WriteRefused, format!("the API refuses to scale {object}; correct the rule that it names: {reason}"))
+}
+
+/// The object was last written for a newer plan than the agent's.
+#[must_use]
+pub fn stale_term(object: &Scalable) -> WorkloadProblem {
+    let fix = format!(
+        "check that the agent reaches the current leader. If the servers' state was reset, remove the annotation {TERM}"
+    );
+    problem(Kind::WriteRefused, format!("{object} was last scaled under a newer term or generation: {fix}"))
+}
+
+/// The only connected leader is older than one that the agent has obeyed.
+#[must_use]
+pub fn stale_leader() -> WorkloadProblem {
+    let cause = "the connected leader has an older term or generation than the agent has obeyed";
+    let fix = "check that --server lists every server. If the servers' state was reset, restart the agent";
+    problem(Kind::WriteRefused, format!("{cause}: {fix}"))
+}
+
+/// `managers` keep undoing the agent's writes.
+#[must_use]
+pub fn conflict(object: &Scalable, managers: &[String]) -> WorkloadProblem {
+    let other =
+        if managers.is_empty() { "another client" } else { &format!("field manager `{}`", managers.join("`, `")) };
+    let fix = format!("remove `spec.{}` from its manifest, or set `scaledBy: nobody`", object.kind.field());
+    problem(Kind::Conflict, format!("{other} keeps undoing writes to {object}, so the agent has stopped: {fix}"))
+}
+
+/// An autoscaler targets a Deployment that Tidegate is configured to scale itself.
+#[must_use]
+pub fn competing_autoscaler(autoscaler: &Scalable, deployment: &Scalable) -> WorkloadProblem {
+    let fix = "set `scaledBy: hpa` (`keda` if KEDA created it), or delete the autoscaler";
+    problem(Kind::Conflict, format!("{autoscaler} also scales {deployment}, so the agent does not write: {fix}"))
+}
+
+/// A warning if the object's manifest sets the number, so that the next sync would undo a write.
+#[must_use]
+pub fn set_by_manifest(object: &Scalable) -> Option<WorkloadProblem> {
+    let owner = match object.managers.iter().find(|manager| manager.applies) {
+        Some(manager) => format!("field manager `{}`", manager.name),
+        None if object.in_last_applied => "the last client-side apply".to_owned(),
+        None => return None,
+    };
+    let (field, fix) = (object.kind.field(), "remove the field from the manifest");
+    Some(problem(Kind::Warning, format!("{owner} sets `spec.{field}` of {object}, so a sync will undo scaling: {fix}")))
+}
+
+/// Zero replicas are wanted, but an autoscaler's floor cannot express that.
+#[must_use]
+pub fn floor_cannot_empty(autoscaler: &Scalable) -> WorkloadProblem {
+    let fix = "use `scaledBy: tidegate` or `keda` to empty an idle cluster";
+    problem(Kind::Warning, format!("{autoscaler} keeps at least one pod although none is wanted: {fix}"))
+}
+
+/// More replicas are wanted than the autoscaler allows.
+#[must_use]
+pub fn above_maximum(autoscaler: &Scalable) -> WorkloadProblem {
+    problem(Kind::Warning, format!("{autoscaler} allows fewer replicas than are wanted: raise its maximum"))
+}
+
+/// Someone else has paused the ScaledObject.
+#[must_use]
+pub fn paused(autoscaler: &Scalable) -> WorkloadProblem {
+    let fix = format!("remove the annotations {PAUSED_REPLICAS} and autoscaling.keda.sh/paused");
+    problem(Kind::Warning, format!("{autoscaler} is paused, so its floor has no effect: {fix}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quota_message_does_not_change_with_the_pod_or_the_use() {
+        let deployment = Scalable { namespace: "shop".into(), name: "api".into(), ..Scalable::default() };
+        let message = |pod: &str, used: u32| {
+            let condition = format!("pods \"{pod}\" is forbidden: exceeded quota: small, used: pods={used}");
+            pods_refused(&deployment, &condition).message
+        };
+        assert_eq!(message("api-1", 1), message("api-2", 2));
+        assert!(message("api-1", 1).contains("ResourceQuota shop/small"));
+    }
+
+    #[test]
+    fn long_message_is_cut_at_a_character_boundary() {
+        for padding in ["", "x"] {
+            let message = write_refused(&Scalable::default(), &(padding.to_owned() + &"é".repeat(400))).message;
+            assert!((399..=400).contains(&message.len()));
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Turns the cached objects of one workload into its report.
+
+use crate::addresses::AddressSet;
+use crate::capacity::{Capacity, Node, Scheduling};
+use crate::cluster::{Cluster, has_view};
+use crate::endpoints::{ReadyPods, Slice};
+use crate::limits::{Budget, Quota};
+use crate::object::{Kind, Projection};
+use crate::pods::{self, Pod, PodCounts};
+use crate::problems;
+use crate::resolver::Resolver;
+use crate::scalable::{Deployment, Hpa, Scalable, ScalableKind, ScaledObject};
+use crate::services::{Port, Service};
+use crate::store::ListState;
+use crate::watch::Watch;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tidegate_proto::v1::workload_problem::Kind as ProblemKind;
+use tidegate_proto::v1::{DesiredWorkload, Scaler, ServicePort, WorkloadProblem, WorkloadReport};
+
+/// The objects that scaling may write.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Targets {
+    /// The Deployment.
+    pub deployment: Option<Scalable>,
+    /// The ScaledObject that targets it for `scaledBy: keda`, and otherwise the HorizontalPodAutoscaler.
+    pub autoscaler: Option<Scalable>,
+    /// Both have been listed completely and are being watched.
+    pub current: bool,
+}
+
+/// The state of one workload.
+#[derive(Debug, Clone, Default)]
+pub struct Observation {
+    /// The report, without its address fields.
+    pub report: WorkloadReport,
+    /// The addresses of the ready pods, or of the gateway.
+    pub addresses: AddressSet,
+    /// The input of scaling.
+    pub targets: Targets,
+}
+
+/// Holds the watches that one workload needs.
+#[derive(Debug)]
+pub struct Tracker {
+    spec: DesiredWorkload,
+    deployments: Arc<Watch<Deployment>>,
+    /// The cluster-wide watch once that has a view; until then, or if it is denied, the namespace's.
+    pods: Arc<Watch<Pod>>,
+    quotas: Arc<Watch<Quota>>,
+    budgets: Arc<Watch<Budget>>,
+    hpas: Option<Arc<Watch<Hpa>>>,
+    scaled_objects: Option<Arc<Watch<ScaledObject>>>,
+    services: Option<Arc<Watch<Service>>>,
+    slices: Option<Arc<Watch<Slice>>>,
+    gateways: Option<Arc<Watch<Service>>>,
+    resolvers: Vec<Arc<Resolver>>,
+    ready: ReadyPods,
+    counts: PodCounts,
+    headroom: Option<(Arc<Capacity>, Scheduling, u32)>,
+}
+
+fn pod_watch(cluster: &Cluster, namespace: &str) -> Arc<Watch<Pod>> {
+    if has_view(&cluster.pods.state()) { Arc::clone(&cluster.pods) } else { cluster.watch(namespace) }
+}
+
+/// Finds a Service and its port. Absence is a problem only if the list is known.
+fn find_port(
+    watch: &Watch<Service>,
+    at: &ServicePort,
+    found: &mut Vec<WorkloadProblem>,
+) -> Option<(Arc<Service>, Port)> {
+    let Some(service) = watch.first(&at.name) else {
+        found.extend(has_view(&watch.state()).then(|| problems::missing("Service", &at.namespace, &at.name)));
+        return None;
+    };
+    let port = service.port(&at.port).cloned();
+    found.extend(port.is_none().then(|| problems::missing_port(&at.namespace, &at.name, &at.port)));
+    Some((service, port?))
+}
+
+impl Tracker {
+    /// Starts, or joins, the watches for `spec`.
+    #[must_use]
+    pub fn new(cluster: &Cluster, spec: &DesiredWorkload) -> Self {
+        let namespace = spec.namespace.as_str();
+        let serves = !spec.service.is_empty();
+        Self {
+            spec: DesiredWorkload { replicas: None, ..spec.clone() },
+            deployments: cluster.watch(namespace),
+            pods: pod_watch(cluster, namespace),
+            quotas: cluster.watch(namespace),
+            budgets: cluster.watch(namespace),
+            hpas: matches!(spec.scaler(), Scaler::Tidegate | Scaler::Hpa).then(|| cluster.watch(namespace)),
+            scaled_objects: (spec.scaler() == Scaler::Keda).then(|| cluster.watch(namespace)),
+            services: serves.then(|| cluster.watch(namespace)),
+            slices: serves.then(|| cluster.watch(namespace)),
+            gateways: spec.gateway.as_ref().map(|gateway| cluster.watch(&gateway.namespace)),
+            resolvers: Vec::new(),
+            ready: ReadyPods::default(),
+            counts: PodCounts::default(),
+            headroom: None,
+        }
+    }
+
+    /// Whether `spec` differs from this tracker's in nothing but the replica count.
+    #[must_use]
+    pub fn tracks(&self, spec: &DesiredWorkload) -> bool {
+        self.spec == DesiredWorkload { replicas: None, ..spec.clone() }
+    }
+
+    /// `None` until every object has been listed completely, or has been found missing or denied.
+    pub fn observe(&mut self, cluster: &Cluster) -> Option<Observation> {
+        self.pods = pod_watch(cluster, &self.spec.namespace);
+        let mut found = self.list_problems(cluster)?;
+        let DesiredWorkload { namespace, deployment: name, .. } = self.spec.clone();
+        self.pods.read(&pods::group(&namespace, &name), |pods| self.counts.update(pods));
+        self.update_ready(&mut found);
+        let addresses = self.addresses(cluster, &mut found)?;
+        let deployment = self.deployments.first(&name);
+        let targets = self.targets(deployment.as_deref());
+        let mut report = WorkloadReport {
+            ready: if self.services.is_some() { self.ready.count() } else { self.counts.ready },
+            running: self.counts.running,
+            unschedulable: self.counts.unschedulable,
+            terminating: self.counts.terminating,
+            ..WorkloadReport::default()
+        };
+        if let Some(deployment) = &deployment {
+            self.add_limits(cluster, deployment, &targets, &mut report);
+            self.deployment_problems(deployment, &targets, &mut found);
+        } else if has_view(&self.deployments.state()) {
+            found.push(problems::missing("Deployment", &namespace, &name));
+        }
+        if self.spec.forbidden {
+            // A forbidden cluster usually lacks the namespace, and so the Role. That matters only if pods may be there.
+            let empty = has_view(&self.pods.state()) && self.counts.total == 0;
+            found.retain(|problem| problem.kind() == ProblemKind::Permission && !empty);
+        }
+        problems::sort(&mut found);
+        let report = WorkloadReport { namespace, deployment: name, problems: found, ..report };
+        Some(Observation { report, addresses, targets })
+    }
+
+    /// `None` while a first list is outstanding.
+    fn list_problems(&self, cluster: &Cluster) -> Option<Vec<WorkloadProblem>> {
+        fn state<T: Projection>(watch: &Arc<Watch<T>>) -> (Kind, Option<&str>, ListState) {
+            (T::KIND, watch.namespace.as_deref(), watch.state())
+        }
+        if cluster.pods.state() == ListState::Pending && !has_view(&self.pods.state()) {
+            return None;
+        }
+        let always = [state(&self.deployments), state(&self.pods), state(&self.quotas), state(&self.budgets)];
+        let optional = [
+            self.hpas.as_ref().map(state),
+            self.scaled_objects.as_ref().map(state),
+            self.services.as_ref().map(state),
+            self.slices.as_ref().map(state),
+            self.gateways.as_ref().map(state),
+        ];
+        let mut found = Vec::new();
+        for (kind, namespace, state) in always.into_iter().chain(optional.into_iter().flatten()) {
+            let namespace = namespace.unwrap_or(&self.spec.namespace);
+            match state {
+                ListState::Pending => return None,
+                ListState::Denied(verb) => found.push(problems::denied(verb, kind, namespace)),
+                ListState::Failing => found.push(problems::outdated(kind, namespace)),
+                ListState::Current | ListState::Stale | ListState::NotServed => {}
+            }
+        }
+        for (kind, state) in [(Node::KIND, cluster.nodes.state()), (Pod::KIND, cluster.pods.state())] {
+            if let ListState::Denied(verb) = state {
+                found.push(problems::headroom_unknown(verb, kind));
+            }
+        }
+        Some(found)
+    }
+
+    fn update_ready(&mut self, found: &mut Vec<WorkloadProblem>) {
+        let (Some(services), Some(slices)) = (&self.services, &self.slices) else { return };
+        let DesiredWorkload { namespace, service, port, .. } = self.spec.clone();
+        match find_port(services, &ServicePort { namespace, name: service, port }, found) {
+            Some((_, port)) => slices.read(&self.spec.service, |slices| self.ready.update(&port.name, slices)),
+            None => self.ready = ReadyPods::default(),
+        }
+    }
+
+    /// `None` during the first lookup of a gateway's hostname.
+    fn addresses(&mut self, cluster: &Cluster, found: &mut Vec<WorkloadProblem>) -> Option<AddressSet> {
+        let (Some(watch), Some(at)) = (&self.gateways, &self.spec.gateway) else { return Some(self.ready.addresses()) };
+        let Some((service, port)) = find_port(watch, at, found) else { return Some(AddressSet::default()) };
+        self.resolvers = service.hostnames.iter().map(|hostname| cluster.resolver(hostname)).collect();
+        let mut ips = service.ips.clone();
+        for resolver in &self.resolvers {
+            ips.extend(resolver.answer()?.iter());
+        }
+        if ips.is_empty() {
+            found.push(match service.hostnames.first() {
+                Some(hostname) => problems::unresolved(&at.namespace, &at.name, hostname),
+                None => problems::missing_address(&at.namespace, &at.name),
+            });
+        }
+        Some(ips.into_iter().map(|ip| SocketAddr::new(ip, port.port)).collect())
+    }
+
+    fn autoscaler_state(&self) -> Option<ListState> {
+        self.hpas.as_ref().map(|watch| watch.state()).or(self.scaled_objects.as_ref().map(|watch| watch.state()))
+    }
+
+    fn targets(&self, deployment: Option<&Deployment>) -> Targets {
+        let name = &self.spec.deployment;
+        let hpa = self.hpas.as_ref().and_then(|watch| Some(watch.first(name)?.0.clone()));
+        let scaled_object = self.scaled_objects.as_ref().and_then(|watch| Some(watch.first(name)?.0.clone()));
+        let autoscaler_known = match self.autoscaler_state() {
+            // Tidegate's own scaling needs no autoscaler, and notices an unseen one when its writes are undone.
+            Some(ListState::Denied(_)) => self.spec.scaler() == Scaler::Tidegate,
+            state => matches!(state, None | Some(ListState::Current | ListState::NotServed)),
+        };
+        Targets {
+            deployment: deployment.map(|deployment| deployment.scalable.clone()),
+            autoscaler: hpa.or(scaled_object),
+            current: autoscaler_known && self.deployments.state() == ListState::Current,
+        }
+    }
+
+    fn add_limits(
+        &mut self,
+        cluster: &Cluster,
+        deployment: &Deployment,
+        targets: &Targets,
+        report: &mut WorkloadReport,
+    ) {
+        let template = &deployment.template;
+        self.headroom = cluster.capacity.load_full().map(|capacity| match self.headroom.take() {
+            Some(cached) if Arc::ptr_eq(&cached.0, &capacity) && cached.1 == template.scheduling => cached,
+            _ => (Arc::clone(&capacity), template.scheduling.clone(), capacity.headroom(&template.scheduling)),
+        });
+        let autoscaler = targets.autoscaler.as_ref().filter(|_| self.spec.scaler() != Scaler::Tidegate);
+        let quota_max = self.quotas.read("", |all| {
+            all.items.values().filter_map(|quota| quota.replicas_max(template, self.counts.total)).min()
+        });
+        report.replicas = deployment.scalable.value;
+        report.node_headroom = self.headroom.as_ref().map(|(_, _, headroom)| *headroom);
+        report.replicas_max = quota_max.into_iter().chain(autoscaler.and_then(|autoscaler| autoscaler.max)).min();
+        report.autoscaler_min = autoscaler.map(|autoscaler| autoscaler.value);
+        report.has_volume_claims = template.has_volume_claims;
+        report.disruptions_allowed = match self.budgets.state() {
+            // An unreadable budget may forbid every disruption.
+            ListState::Denied(_) => Some(0),
+            _ => self.budgets.read("", |all| all.items.values().filter_map(|b| b.disruptions_allowed(template)).min()),
+        };
+    }
+
+    fn deployment_problems(&self, deployment: &Deployment, targets: &Targets, found: &mut Vec<WorkloadProblem>) {
+        let object = &deployment.scalable;
+        found.extend(deployment.replica_failure.as_ref().map(|message| problems::pods_refused(object, message)));
+        found.extend((self.counts.unschedulable > 0).then(|| problems::unschedulable(object)));
+        found.extend(self.counts.failure.as_ref().map(|failure| problems::not_starting(object, failure)));
+        found.extend(
+            (self.services.is_some() && !deployment.template.has_pre_stop).then(|| problems::no_pre_stop(object)),
+        );
+        let expected = match self.spec.scaler() {
+            Scaler::Hpa => ScalableKind::HorizontalPodAutoscaler,
+            Scaler::Keda => ScalableKind::ScaledObject,
+            Scaler::Nobody | Scaler::Tidegate => return,
+        };
+        match self.autoscaler_state().filter(|_| targets.autoscaler.is_none()) {
+            Some(ListState::NotServed) => found.push(problems::missing_keda(object)),
+            Some(state) if has_view(&state) => found.push(problems::missing_autoscaler(expected, object)),
+            _ => {}
+        }
+    }
+}

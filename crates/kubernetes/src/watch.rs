@@ -1,0 +1,227 @@
+//! The list-then-watch loop that fills a store.
+//!
+//! kube-rs's own watcher does not tell when a watch has been re-established, and writes depend on knowing that.
+
+use crate::object::{Entry, Projection};
+use crate::store::{ListState, Store};
+use futures::TryStreamExt;
+use kube::core::params::{ListParams, WatchParams};
+use kube::core::{Request, Status, WatchEvent};
+use serde::Deserialize;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+const WATCH_SECONDS: u32 = 10;
+/// A watch that the server has not ended or fed by then is dead.
+const WATCH_IDLE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(3);
+/// Denials fill audit logs, and last until an operator acts.
+const RETRY_DENIED_MAX: Duration = Duration::from_secs(20);
+/// A starting API server answers 403 and 404 until its own caches are filled.
+const ERROR_GRACE: Duration = Duration::from_secs(10);
+
+/// A store, kept up to date until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Watch<T> {
+    pub(crate) namespace: Option<String>,
+    store: Arc<Store<T>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl<T> Deref for Watch<T> {
+    type Target = Store<T>;
+    fn deref(&self) -> &Store<T> {
+        &self.store
+    }
+}
+
+impl<T: Projection> Watch<T> {
+    pub(crate) fn start(client: kube::Client, namespace: Option<&str>, changed: Arc<Notify>) -> Self {
+        let store = Arc::new(Store::default());
+        let requests = T::KIND.requests(namespace);
+        let watcher = Watcher { client, requests, store: Arc::clone(&store), changed };
+        Self {
+            namespace: namespace.map(str::to_owned),
+            store,
+            _task: AbortOnDropHandle::new(tokio::spawn(watcher.run())),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum WatchError {
+    #[error("{0}: {1}")]
+    Api(&'static str, Box<Status>),
+    #[error("{0}")]
+    Transport(String),
+}
+
+impl WatchError {
+    fn of(verb: &'static str, error: kube::Error) -> Self {
+        match error {
+            kube::Error::Api(status) => Self::Api(verb, status),
+            other => Self::transport(other),
+        }
+    }
+
+    fn transport(error: impl std::fmt::Display) -> Self {
+        Self::Transport(error.to_string())
+    }
+
+    /// The state after this error, when the API has been answering with errors for `lasted`.
+    fn state(&self, before: &ListState, lasted: Duration) -> ListState {
+        let confirmed = *before == ListState::Pending || lasted >= ERROR_GRACE;
+        match (self, before) {
+            (Self::Api(verb, status), _) if confirmed && status.code == 403 => ListState::Denied(verb),
+            (Self::Api(_, status), _) if confirmed && status.code == 404 => ListState::NotServed,
+            (Self::Api(..), ListState::Stale) if confirmed => ListState::Failing,
+            (_, ListState::Current) => ListState::Stale,
+            _ => before.clone(),
+        }
+    }
+
+    fn retry_after(&self) -> Duration {
+        let Self::Api(_, status) = self else { return Duration::ZERO };
+        Duration::from_secs(status.details.as_ref().map_or(0, |details| details.retry_after_seconds).min(60).into())
+    }
+}
+
+#[derive(Deserialize)]
+struct Page<R> {
+    metadata: PageMeta,
+    items: Option<Vec<R>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct PageMeta {
+    resource_version: String,
+    r#continue: String,
+}
+
+struct Watcher<T> {
+    client: kube::Client,
+    requests: Request,
+    store: Arc<Store<T>>,
+    changed: Arc<Notify>,
+}
+
+impl<T: Projection> Watcher<T> {
+    async fn run(self) {
+        let mut delay = RETRY_MIN;
+        let mut refused_since = None;
+        loop {
+            let started = Instant::now();
+            let Err(error) = self.list_and_watch().await;
+            let before = self.store.state();
+            if before == ListState::Current && started.elapsed() > RETRY_MAX {
+                (delay, refused_since) = (RETRY_MIN, None);
+            }
+            refused_since = matches!(error, WatchError::Api(..)).then(|| refused_since.unwrap_or_else(Instant::now));
+            let state = error.state(&before, refused_since.map_or(Duration::ZERO, |since| since.elapsed()));
+            if state == ListState::NotServed {
+                self.store.replace(Vec::new());
+            }
+            if self.store.set_state(&state) || delay == RETRY_MIN {
+                tracing::warn!(path = self.requests.url_path, %error, "watch interrupted; listing again");
+                self.changed.notify_one();
+            }
+            // Jitter keeps the watches of all agents from listing at once after an API server restart.
+            sleep(delay.mul_f64(0.5 + fastrand::f64() / 2.0) + error.retry_after()).await;
+            let denied = matches!(state, ListState::Denied(_) | ListState::NotServed);
+            delay = (delay * 2).min(if denied { RETRY_DENIED_MAX } else { RETRY_MAX });
+        }
+    }
+
+    async fn list(&self) -> Result<(Vec<Entry<T>>, String), WatchError> {
+        let field_selector = T::FIELD_SELECTOR.map(str::to_owned);
+        let mut params = ListParams { field_selector, limit: Some(T::PAGE), ..ListParams::default() };
+        let mut entries = Vec::new();
+        loop {
+            let request = self.requests.list(&params).map_err(WatchError::transport)?;
+            let answer =
+                timeout(PAGE_TIMEOUT, self.client.request_text(request)).await.map_err(WatchError::transport)?;
+            let text = answer.map_err(|error| WatchError::of("list", error))?;
+            // Not `Client::request`, which logs a body that it cannot parse: pods carry secrets in their environment.
+            let page: Page<T::Raw> = serde_json::from_str(&text).map_err(WatchError::transport)?;
+            entries.extend(page.items.into_iter().flatten().map(T::project));
+            if page.metadata.r#continue.is_empty() {
+                return Ok((entries, page.metadata.resource_version));
+            }
+            params.continue_token = Some(page.metadata.r#continue);
+        }
+    }
+
+    async fn list_and_watch(&self) -> Result<std::convert::Infallible, WatchError> {
+        let (entries, mut version) = self.list().await?;
+        self.store.replace(entries);
+        let field_selector = T::FIELD_SELECTOR.map(str::to_owned);
+        let params = WatchParams { field_selector, timeout: Some(WATCH_SECONDS), ..WatchParams::default() };
+        loop {
+            let opened = tokio::time::Instant::now();
+            let request = self.requests.watch(&params, &version).map_err(WatchError::transport)?;
+            let events = timeout(WATCH_IDLE, self.client.request_events::<T::Raw>(request)).await;
+            let events = events.map_err(WatchError::transport)?.map_err(|error| WatchError::of("watch", error))?;
+            let mut events = std::pin::pin!(events);
+            if self.store.set_state(&ListState::Current) {
+                self.changed.notify_one();
+            }
+            while let Some(event) = timeout(WATCH_IDLE, events.try_next())
+                .await
+                .map_err(WatchError::transport)?
+                .map_err(|error| WatchError::of("watch", error))?
+            {
+                version = self.apply(event)?;
+            }
+            // A proxy that ends every watch at once must not cause a busy loop.
+            tokio::time::sleep_until(opened + RETRY_MIN).await;
+        }
+    }
+
+    /// Returns the version from which to resume.
+    fn apply(&self, event: WatchEvent<T::Raw>) -> Result<String, WatchError> {
+        let (version, changed) = match event {
+            WatchEvent::Added(raw) | WatchEvent::Modified(raw) => {
+                let entry = T::project(raw);
+                (entry.resource_version.clone(), self.store.insert(entry))
+            }
+            WatchEvent::Deleted(raw) => {
+                let entry = T::project(raw);
+                (entry.resource_version, self.store.remove(&entry.key))
+            }
+            WatchEvent::Bookmark(bookmark) => (bookmark.metadata.resource_version, false),
+            WatchEvent::Error(status) => return Err(WatchError::Api("watch", status)),
+        };
+        if changed {
+            self.changed.notify_one();
+        }
+        Ok(version)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ListState::{Current, Denied, Failing, NotServed, Pending, Stale};
+    use super::*;
+
+    #[test]
+    fn errors_of_a_restarting_api_server_count_only_after_a_grace_period() {
+        let after = |code, before, seconds| {
+            let error = WatchError::Api("list", Status::failure("", "").with_code(code).boxed());
+            error.state(&before, Duration::from_secs(seconds))
+        };
+        assert_eq!(after(403, Pending, 0), Denied("list"));
+        assert_eq!(after(404, Pending, 0), NotServed);
+        assert_eq!(after(500, Pending, 60), Pending);
+        assert_eq!(after(410, Current, 0), Stale);
+        assert_eq!(after(403, Stale, 2), Stale);
+        assert_eq!(after(403, Stale, 11), Denied("list"));
+        assert_eq!(after(429, Stale, 11), Failing);
+    }
+}

@@ -1,0 +1,38 @@
+# Apply in each namespace that holds a workload: kubectl -n NAMESPACE apply -f workload-role.yaml
+# admission-policy.yaml narrows `patch` to the replica numbers. With `scaledBy: nobody`, remove `patch`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: tidegate-workloads
+rules:
+  - apiGroups: [""]
+    resources: [pods, resourcequotas, services]
+    verbs: [list, watch]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list, watch]
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    verbs: [list, watch]
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get, list, watch, patch]
+  - apiGroups: [autoscaling]
+    resources: [horizontalpodautoscalers]
+    verbs: [list, watch, patch]
+  - apiGroups: [keda.sh]
+    resources: [scaledobjects]
+    verbs: [list, watch, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: tidegate-workloads
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: tidegate-workloads
+subjects:
+  - kind: ServiceAccount
+    name: cluster-agent
+    namespace: tidegate
