@@ -76,7 +76,7 @@ struct Failed {
 #[derive(Debug)]
 struct Conflict {
     kind: ScalableKind,
-    /// The objects' field managers when the conflict began.
+    /// The object's field managers when the conflict began.
     managers: Vec<String>,
     problem: WorkloadProblem,
     since: Instant,
@@ -84,7 +84,8 @@ struct Conflict {
 
 #[derive(Debug, Default)]
 pub(crate) struct Scaling {
-    scaler: Scaler,
+    /// The goal's scaler and `forbidden`. A change starts afresh, so an old conflict never delays emptying a cluster.
+    mode: (Scaler, bool),
     in_flight: Option<(Step, Write)>,
     written: BTreeMap<ScalableKind, Written>,
     failed: Option<Failed>,
@@ -101,8 +102,8 @@ fn objects(targets: &Targets) -> impl Iterator<Item = &Scalable> {
 impl Scaling {
     /// With `may_start` false it only reports problems.
     pub(crate) fn decide(&mut self, now: Instant, goal: &Goal, targets: &Targets, may_start: bool) -> Decision {
-        if self.scaler != goal.scaler && self.in_flight.is_none() {
-            *self = Self { scaler: goal.scaler, ..Self::default() };
+        if self.mode != (goal.scaler, goal.forbidden) && self.in_flight.is_none() {
+            *self = Self { mode: (goal.scaler, goal.forbidden), ..Self::default() };
         }
         let settled = targets.current && self.in_flight.is_none() && self.check_writes(now, targets);
         self.expire_conflict(now, targets);
@@ -192,11 +193,7 @@ impl Scaling {
             _ if goal.forbidden => needed(deployment, Step::Set(0)),
             (Scaler::Tidegate, None) => needed(deployment, Step::Set(wanted)),
             (Scaler::Tidegate, Some(_)) | (_, None) => None,
-            (Scaler::Keda, Some(keda)) => {
-                // KEDA owns the Deployment's number again, so its changes undo nothing.
-                self.written.remove(&ScalableKind::Deployment);
-                needed(keda, Step::Set(wanted.min(keda.max.unwrap_or(u32::MAX))))
-            }
+            (Scaler::Keda, Some(keda)) => needed(keda, Step::Set(wanted.min(keda.max.unwrap_or(u32::MAX)))),
             (Scaler::Hpa, Some(hpa)) => {
                 let floor = wanted.min(hpa.max.unwrap_or(u32::MAX)).max(1);
                 self.raised_to.take_if(|raised| *raised != floor);

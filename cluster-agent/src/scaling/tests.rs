@@ -152,6 +152,13 @@ fn conflict_ends_when_the_other_manager_drops_the_field() {
 }
 
 #[test]
+fn conflict_does_not_delay_emptying_a_newly_forbidden_cluster() {
+    let mut f = Fixture::in_conflict();
+    (f.goal.forbidden, f.goal.replicas) = (true, Some(0));
+    assert_eq!(f.settle(), [(Deployment, Number(0))]);
+}
+
+#[test]
 fn rare_undos_and_recreated_objects_are_no_conflict() {
     let mut f = Fixture::new(Scaler::Tidegate, 9);
     for round in 0..6 {

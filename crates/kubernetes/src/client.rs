@@ -68,7 +68,7 @@ impl Client {
         self.health.load_full()
     }
 
-    /// Checks the API every second, because a quiet watch cannot be told from a dead one. Never returns.
+    /// Checks the API every second, because a dead watch looks like a quiet one. Never returns.
     pub async fn monitor(self) {
         let mut ticks = tokio::time::interval(CHECK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

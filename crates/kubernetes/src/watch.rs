@@ -58,6 +58,8 @@ impl<T: Projection> Watch<T> {
 enum WatchError {
     #[error("{0}: {1}")]
     Api(&'static str, Box<Status>),
+    #[error("unexpected JSON: {0}")]
+    Parse(#[from] serde_json::Error),
     #[error("{0}")]
     Transport(String),
 }
@@ -66,6 +68,7 @@ impl WatchError {
     fn of(verb: &'static str, error: kube::Error) -> Self {
         match error {
             kube::Error::Api(status) => Self::Api(verb, status),
+            kube::Error::SerdeError(error) => Self::Parse(error),
             other => Self::transport(other),
         }
     }
@@ -80,7 +83,7 @@ impl WatchError {
         match (self, before) {
             (Self::Api(verb, status), _) if confirmed && status.code == 403 => ListState::Denied(verb),
             (Self::Api(_, status), _) if confirmed && status.code == 404 => ListState::NotServed,
-            (Self::Api(..), ListState::Stale) if confirmed => ListState::Failing,
+            (Self::Api(..) | Self::Parse(_), ListState::Stale) if confirmed => ListState::Failing,
             (_, ListState::Current) => ListState::Stale,
             _ => before.clone(),
         }
@@ -116,6 +119,7 @@ impl<T: Projection> Watcher<T> {
     async fn run(self) {
         let mut delay = RETRY_MIN;
         let mut refused_since = None;
+        let mut logged = String::new();
         loop {
             let started = Instant::now();
             let Err(error) = self.list_and_watch().await;
@@ -123,12 +127,14 @@ impl<T: Projection> Watcher<T> {
             if before == ListState::Current && started.elapsed() > RETRY_MAX {
                 (delay, refused_since) = (RETRY_MIN, None);
             }
-            refused_since = matches!(error, WatchError::Api(..)).then(|| refused_since.unwrap_or_else(Instant::now));
+            let answered = !matches!(error, WatchError::Transport(_));
+            refused_since = answered.then(|| refused_since.unwrap_or_else(Instant::now));
             let state = error.state(&before, refused_since.map_or(Duration::ZERO, |since| since.elapsed()));
             if state == ListState::NotServed {
                 self.store.replace(Vec::new());
             }
-            if self.store.set_state(&state) || delay == RETRY_MIN {
+            if self.store.set_state(&state) || logged != error.to_string() {
+                logged = error.to_string();
                 tracing::warn!(path = self.requests.url_path, %error, "watch interrupted; listing again");
                 self.changed.notify_one();
             }
@@ -149,7 +155,7 @@ impl<T: Projection> Watcher<T> {
                 timeout(PAGE_TIMEOUT, self.client.request_text(request)).await.map_err(WatchError::transport)?;
             let text = answer.map_err(|error| WatchError::of("list", error))?;
             // Not `Client::request`, which logs a body that it cannot parse: pods carry secrets in their environment.
-            let page: Page<T::Raw> = serde_json::from_str(&text).map_err(WatchError::transport)?;
+            let page: Page<T::Raw> = serde_json::from_str(&text)?;
             entries.extend(page.items.into_iter().flatten().map(T::project));
             if page.metadata.r#continue.is_empty() {
                 return Ok((entries, page.metadata.resource_version));

@@ -113,6 +113,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("tidegate-it", &["*"]),
     ("tidegate-e2e", &["*", "tidegate-stage"]),
     ("tidegate-databases", &["*", "replica-agent", "tidegate-stage"]),
+    ("tidegate-kubernetes-tests", &["*", "tidegate-stage"]),
     ("tidegate-benches", &["*", "tidegate-stage"]),
     ("xtask", &[]),
 ];
