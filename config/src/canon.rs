@@ -15,6 +15,7 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     let mut out = Out(Vec::with_capacity(4096));
     out.number(VERSION);
     fleet_into(fleet, &mut out);
+    kubernetes_into(fleet, &mut out);
     let digest = ring::digest::digest(&ring::digest::SHA256, &out.0);
     let mut bytes = [0_u8; 32];
     bytes.copy_from_slice(digest.as_ref());
@@ -62,6 +63,7 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
         rules,
         apis,
         economics,
+        kubernetes: _,
     } = fleet;
     out.list(providers, |o, Provider { name }| o.text(name.as_str()));
     out.list(areas, |o, Area { name, rings }| {
@@ -113,6 +115,17 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
     }
     if let Some(economics) = economics {
         economics_into(economics, out);
+    }
+}
+
+/// Adds nothing for a fleet without clusters, whose revision stays as it was.
+fn kubernetes_into(fleet: &Fleet, out: &mut Out) {
+    for (thing, keys) in crate::facts::kubernetes::facts(fleet) {
+        out.text(&thing);
+        out.list(&Vec::from_iter(keys), |o, (key, value)| {
+            o.text(key);
+            o.text(value);
+        });
     }
 }
 

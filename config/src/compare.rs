@@ -8,7 +8,7 @@ use crate::facts::{self, endpoint_fact, facts};
 use crate::fault::{Fault, Severity};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use tidegate_domain::{Bps, ClassIx, ClassMatch, Fleet, Permitted, Service};
+use tidegate_domain::{Bps, ClassIx, ClassMatch, Cluster, Fleet, Permitted, Service};
 
 /// The largest part of the endpoints that a reload drops without `--yes-remove`.
 const REMOVE_MAX_BPS: u64 = 2_500;
@@ -195,6 +195,17 @@ fn laws(old: &Fleet, new: &Fleet, change: &mut Change) {
             change.widenings.push(line);
         }
     }
+    for cluster in &new.kubernetes.clusters {
+        let country = |fleet: &Fleet, of: &Cluster| fleet.regions[of.region.at()].jurisdiction;
+        let was = old.kubernetes.clusters.iter().find(|c| c.name == cluster.name).map(|c| country(old, c));
+        if let Some(was) = was.filter(|was| *was != country(new, cluster)) {
+            change.widenings.push(format!(
+                "cluster {}: its jurisdiction is now {} and was {was}",
+                cluster.name,
+                country(new, cluster)
+            ));
+        }
+    }
     let chosen = |fleet: &Fleet| -> BTreeMap<String, bool> {
         (0..fleet.classes.len()).map(|i| (fleet.class_name(i.into()), fleet.classes[i].client_can_set)).collect()
     };
@@ -255,7 +266,10 @@ fn classes(fleet: &Fleet) -> BTreeMap<String, Permitted> {
 
 /// Endpoints by what a connection sees; names may be derived from positions and say less.
 fn addresses(fleet: &Fleet) -> BTreeMap<String, String> {
-    let shown = |e: &tidegate_domain::Endpoint| format!("{} ({}:{})", e.name, e.host, e.port);
+    let shown = |e: &tidegate_domain::Endpoint| match e.is_discovered() {
+        true => format!("{} (discovered pods)", e.name),
+        false => format!("{} ({}:{})", e.name, e.host, e.port),
+    };
     fleet.endpoints.iter().map(|e| (endpoint_fact(e, fleet), shown(e))).collect()
 }
 

@@ -2,6 +2,7 @@
 //! words of the files. Every struct is taken apart in full, so that a new field cannot be forgotten. Refuses to judge.
 
 mod economics;
+pub(crate) mod kubernetes;
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
@@ -18,6 +19,7 @@ pub(crate) type Keys = BTreeMap<String, String>;
 pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     let Fleet {
         economics,
+        kubernetes: _,
         revision: _,
         providers,
         areas,
@@ -62,6 +64,7 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
         all.insert(format!("ClientGroup {name}"), said);
     }
     all.insert("Rules".to_owned(), rules(said));
+    all.extend(kubernetes::facts(fleet));
     all.extend(economics.iter().flat_map(|said| economics::facts(said, fleet)));
     all
 }
@@ -73,9 +76,10 @@ fn class_fact(full: &str) -> String {
 
 /// The fact of an endpoint: service, region and address.
 pub(crate) fn endpoint_fact(endpoint: &Endpoint, fleet: &Fleet) -> String {
-    let Endpoint { name: _, service, region, host, port } = endpoint;
+    let Endpoint { name, service, region, host, port } = endpoint;
     let (service, region) = (&fleet.services[service.at()].name, &fleet.regions[region.at()].name);
-    format!("endpoint {host}:{port} of {service} in {region}")
+    let address = if endpoint.is_discovered() { name.to_string() } else { format!("{host}:{port}") };
+    format!("endpoint {address} of {service} in {region}")
 }
 
 /// A permitted set as a person reads it.

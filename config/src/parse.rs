@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// Every kind of document.
-const KINDS: [&str; 14] = [
+const KINDS: [&str; 16] = [
     "Provider",
     "Area",
     "Region",
@@ -22,6 +22,8 @@ const KINDS: [&str; 14] = [
     "Workload",
     "Budget",
     "Tariff",
+    "Cluster",
+    "Placement",
 ];
 
 /// Reads every document of one YAML file into `raw`.
@@ -123,6 +125,8 @@ fn typed(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) -> b
         "Economics" => take(src, text, &mut raw.economics, sink),
         "Pool" => take(src, text, &mut raw.pools, sink),
         "Workload" => take(src, text, &mut raw.workloads, sink),
+        "Cluster" => take(src, text, &mut raw.clusters, sink),
+        "Placement" => take(src, text, &mut raw.placements, sink),
         "Budget" => take(src, text, &mut raw.budgets, sink),
         "Tariff" => take(src, text, &mut raw.tariffs, sink),
         _ => false,

@@ -2,8 +2,11 @@
 //! refuses unknown keys. Nothing here is checked for meaning: that is `lower`.
 
 mod economics;
+mod kubernetes;
 
 pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
+
+pub(crate) use kubernetes::{ClusterSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec};
 
 use crate::fault::Src;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -66,6 +69,7 @@ text_units! {
     LoadText r"^[0-9]+(\.[0-9]{1,3})? ?rps$" "Requests per second: 200 rps.";
     MoneyText r"^\$ ?[0-9]+(\.[0-9]{1,12})?$" "US dollars: $0.35.";
     SizeText r"^[0-9]+(\.[0-9]{1,3})? ?([KMGT]i?)?B$" "Bytes, by powers of 1024 as providers bill them: 300 B, 4 KB, 1.5 TB.";
+    StartRateText r"^[0-9]+ ?/s$" "Pods per second: 20/s.";
     PowerText r"^[0-9]+ ?W$" "Watts: 120 W.";
     CarbonText r"^[0-9]+(\.[0-9]{1,3})? ?g/kWh$" "Grams of CO2e per kilowatt-hour: 350 g/kWh.";
     DayText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$" "A day: 2026-09-20.";
@@ -109,6 +113,8 @@ pub(crate) struct Raw {
     pub(crate) workloads: Vec<Doc<WorkloadSpec>>,
     pub(crate) budgets: Vec<Doc<BudgetSpec>>,
     pub(crate) tariffs: Vec<Doc<TariffSpec>>,
+    pub(crate) clusters: Vec<Doc<ClusterSpec>>,
+    pub(crate) placements: Vec<Doc<PlacementSpec>>,
     /// (kind, name) of documents whose shape is wrong: a reference to one of these does not dangle.
     pub(crate) broken: BTreeSet<(String, String)>,
     /// Rego texts by path.
@@ -191,8 +197,8 @@ pub(crate) struct ServiceSpec {
     pub(crate) classes: At<Vec<ClassSpec>>,
     /// The class that takes requests which match no class. Absent: only what every class permits may serve them.
     pub(crate) unmatched: Option<At<String>>,
-    /// Where the service runs.
-    pub(crate) endpoints: At<Vec<EndpointSpec>>,
+    /// Fixed addresses of the service. May be absent where its classes have Placements.
+    pub(crate) endpoints: Option<At<Vec<EndpointSpec>>>,
 }
 
 /// The address on which edges listen. Services that name the same listener share it.

@@ -1,8 +1,8 @@
 //! The JSON schema of the configuration files, made from the very types that read them.
 
 use crate::raw::{
-    AreaSpec, BudgetSpec, ClientGroupSpec, EconomicsSpec, PolicySpec, PoolSpec, ProviderSpec, ReferenceSpec,
-    RegionSpec, RulesSpec, ServiceSpec, TariffSpec, VantageSpec, WorkloadSpec,
+    AreaSpec, BudgetSpec, ClientGroupSpec, ClusterSpec, EconomicsSpec, PlacementSpec, PolicySpec, PoolSpec,
+    ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec, ServiceSpec, TariffSpec, VantageSpec, WorkloadSpec,
 };
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
@@ -27,6 +27,8 @@ pub fn json_schema() -> Value {
         ("Workload", g.subschema_for::<WorkloadSpec>()),
         ("Budget", g.subschema_for::<BudgetSpec>()),
         ("Tariff", g.subschema_for::<TariffSpec>()),
+        ("Cluster", g.subschema_for::<ClusterSpec>()),
+        ("Placement", g.subschema_for::<PlacementSpec>()),
     ];
     let documents: Vec<Value> = kinds.iter().map(|(kind, spec)| document(kind, spec.as_value())).collect();
     json!({

@@ -105,6 +105,12 @@ pub(crate) fn gigabytes(text: &str) -> Result<u64, Expected> {
     size(text).ok().filter(|bytes| bytes.is_multiple_of(GB)).map(|bytes| bytes / GB).ok_or(GIGABYTES)
 }
 
+/// `20/s`.
+pub(crate) fn start_rate(text: &str) -> Result<u32, Expected> {
+    let rate = text.strip_suffix("/s").and_then(|number| number.trim_end().parse().ok());
+    rate.filter(|rate| *rate > 0).ok_or("whole pods per second, above 0, as in `20/s`")
+}
+
 /// `120 W`.
 pub(crate) fn power(text: &str) -> Result<u32, Expected> {
     let number = text.trim().strip_suffix('W').ok_or(POWER)?.trim_end();

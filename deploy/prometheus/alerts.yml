@@ -254,6 +254,30 @@ groups:
           summary: "{{ $labels.class }} at {{ $labels.group }} sheds {{ $value }} basis points"
           description: The survivors cannot hold everything within their limits.
           runbook: docs/runbooks/shedding.md
+      - alert: TidegateClusterUnreachable
+        expr: tidegate_cluster_api_age_milliseconds > 15000
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} does not report"
+          description: Its traffic and replicas are left as they are. It cannot start pods for an outage elsewhere.
+          runbook: docs/runbooks/cluster-unreachable.md
+      - alert: TidegateWorkloadProblem
+        expr: tidegate_workload_problems{kind!="forbidden"} > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.workload }} has a problem in {{ $labels.cluster }}: {{ $labels.kind }}"
+          description: The workload may not get the pods that it needs there.
+          runbook: docs/runbooks/workload-problem.md
+      - alert: TidegateForbiddenPods
+        expr: tidegate_workload_problems{kind="forbidden"} > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.workload }} has pods in {{ $labels.cluster }}, which residency forbids"
+          description: They get no traffic from Tidegate, but they may read the class's data by themselves.
+          runbook: docs/runbooks/forbidden-pods.md
       - alert: TidegateLongUnknown
         expr: tidegate_alarms{kind="long_unknown"} > 0
         for: 30s

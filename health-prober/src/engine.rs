@@ -90,7 +90,9 @@ impl Engine {
         self.asks = ask.collect();
         let ask = |t: &Target| Ask::of_user_path(t.check.user_path.as_ref()?, &t.host, t.port);
         self.user_paths = list.targets.iter().map(ask).collect();
-        tracing::info!(revision = %list.revision, targets = list.targets.len(), "probing a new list");
+        if !self.prober.list().is_resampled(&list) {
+            tracing::info!(revision = %list.revision, targets = list.targets.len(), "probing a new list");
+        }
         self.feed(Event::List(list));
     }
 

@@ -111,6 +111,7 @@ pub(crate) async fn run(count: usize, seconds: u64, by: By) -> anyhow::Result<()
         port: *port,
         check: check.clone(),
         assigned: true,
+        sample: Vec::new(),
     };
     let targets = ports.iter().enumerate().map(target).collect();
     let list = List { revision: Revision([1; 32]), targets, references: vec![], peers: vec![] };

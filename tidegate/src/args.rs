@@ -73,6 +73,10 @@ pub(crate) enum Verb {
     Members,
     /// Every edge and what it has acknowledged, with its own words where it refused.
     Edges,
+    /// Kubernetes clusters: whether their agents report, their pods and their free capacity.
+    Clusters,
+    /// Workloads by cluster: wanted and ready pods, and any problem with its fix.
+    Workloads,
     /// Replicated databases: who takes writes, how far the others are, and why nobody is promoted.
     Replicas {
         /// Only this database.
@@ -91,10 +95,10 @@ pub(crate) enum Verb {
     Promote(Promote),
     /// What every client group is told: shares by class and region.
     Splits,
-    /// Why is it so: `service NAME`, `provider NAME`, `region PROVIDER/REGION`, `endpoint NAME`, `database NAME`, `decision ID`, `runbook NAME`, or an
+    /// Why is it so: `service NAME`, `provider NAME`, `region PROVIDER/REGION`, `endpoint NAME`, `workload NAME`, `database NAME`, `decision ID`, `runbook NAME`, or an
     /// error code.
     Explain {
-        /// `service`, `provider`, `region`, `endpoint`, `database`, `decision`, `runbook`, a code like TG-2001, or the runbook's path as an alert
+        /// `service`, `provider`, `region`, `endpoint`, `workload`, `database`, `decision`, `runbook`, a code like TG-2001, or the runbook's path as an alert
         /// names it.
         about: String,
         /// Its name or id.

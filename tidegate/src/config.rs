@@ -10,11 +10,11 @@ use crate::ui::state;
 use crate::{diff, rollout};
 use serde::Serialize;
 use std::path::Path;
-use tidegate_api::{Document, Done, ReloadRequest};
+use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
 use tidegate_config::{Fault, Faults, Loaded, Severity, json_schema, load_dir};
-use tidegate_domain::Fleet;
-use tidegate_kernel::gaps;
+use tidegate_domain::{Fleet, Mask};
 use tidegate_kernel::health::tellable;
+use tidegate_kernel::{contingencies, gaps, single_losses};
 use tidegate_policy::Bundle;
 
 /// A directory that passed every check, or all its faults.
@@ -100,6 +100,16 @@ struct Checked {
     losses: Vec<LossLine>,
     /// Losses without a plan that serves everything, in sentences.
     gaps: Vec<String>,
+    /// The pods that each loss would have to start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pod_starts: Vec<LossStart>,
+}
+
+#[derive(Debug, Serialize)]
+struct LossStart {
+    lost: String,
+    #[serde(flatten)]
+    start: PodStartLine,
 }
 
 #[derive(Debug, Serialize)]
@@ -158,9 +168,21 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
         policy_faults: outcome.faults.iter().map(fault).collect(),
         losses: losses(fleet),
         gaps: gaps(fleet, &outcome.mask),
+        pod_starts: pod_starts(fleet, &outcome.mask),
     };
     show(out, &checked, |checked| print_checked(checked, &loaded.warnings))?;
     Ok(if checked.ok { 0 } else { 4 })
+}
+
+fn pod_starts(fleet: &Fleet, mask: &Mask) -> Vec<LossStart> {
+    if fleet.kubernetes.pools.is_empty() {
+        return Vec::new();
+    }
+    let each = contingencies(fleet, mask, &single_losses(fleet)).into_iter().flat_map(|loss| {
+        let lost = loss.lost.iter().map(|lost| fleet.accused_name(*lost)).collect::<Vec<_>>().join(" and ");
+        PodStartLine::all(fleet, &loss.starts).into_iter().map(move |start| LossStart { lost: lost.clone(), start })
+    });
+    each.collect()
 }
 
 fn losses(fleet: &Fleet) -> Vec<LossLine> {
@@ -181,6 +203,9 @@ fn print_checked(checked: &Checked, warnings: &[Fault]) {
     }
     for LossLine { lost, can_be_told, why } in &checked.losses {
         out!("{} losing {lost}: {why}", state(if *can_be_told { "ok" } else { "warning" }));
+    }
+    for LossStart { lost, start } in checked.pod_starts.iter().filter(|loss| loss.start.fits) {
+        out!("{} losing {lost}: {start}", state("ok"));
     }
     for gap in &checked.gaps {
         out!("{} {gap}", state("warning"));

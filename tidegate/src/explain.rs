@@ -25,7 +25,7 @@ pub(crate) async fn explain(
         return runbooks::print(out, runbook);
     }
     let form = "write `explain service NAME`, `explain provider NAME`, `explain region PROVIDER/REGION`, `explain endpoint NAME`, \
-                `explain database NAME`, `explain decision ID`, `explain runbook NAME` or `explain TG-2001`";
+                `explain workload NAME`, `explain database NAME`, `explain decision ID`, `explain runbook NAME` or `explain TG-2001`";
     let Some(name) = name else { return Err(Failure::usage(format!("`explain {about}` lacks a name"), form)) };
     match about {
         "service" | "provider" | "endpoint" => {
@@ -44,6 +44,7 @@ pub(crate) async fn explain(
             let decision: DecisionDetail = client()?.get(&format!("/v1/decisions/{id}")).await?;
             show(out, &decision, print_decision)?;
         }
+        "workload" => return crate::kubernetes::explain(&client()?, out, name).await,
         "database" => return crate::replicas::explain(&client()?, out, name).await,
         "runbook" => return runbooks::print(out, name),
         other => return Err(Failure::usage(format!("nothing is known of a `{other}`"), form)),

@@ -13,6 +13,7 @@ mod diff;
 mod explain;
 mod failure;
 mod history;
+mod kubernetes;
 mod notice;
 mod patroni;
 mod pki;
@@ -95,6 +96,8 @@ fn not_watched(verb: &Verb) -> Option<&'static str> {
         | Verb::Members
         | Verb::Edges
         | Verb::Replicas { .. }
+        | Verb::Clusters
+        | Verb::Workloads
         | Verb::Splits
         | Verb::Explain { .. }
         | Verb::Plan { .. }
@@ -142,6 +145,8 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Replicas { database } => replicas::replicas(&client()?, out, database.as_deref()).await,
         Verb::Switchover { order, to } => promote::switchover(&client()?, out, order, to).await,
         Verb::Promote(wish) => promote::promote(&client()?, out, wish).await,
+        Verb::Clusters => kubernetes::clusters(&client()?, out).await,
+        Verb::Workloads => kubernetes::workloads(&client()?, out).await,
         Verb::Splits => reads::splits(&client()?, out).await,
         Verb::Explain { about, name } => explain::explain(client, out, about, name.as_deref()).await,
         Verb::Plan { config: Some(dir), lose, .. } => plan::offline(dir, lose, out),

@@ -9,7 +9,7 @@ use crate::show;
 use crate::ui::out;
 use crate::ui::{percent, state, table};
 use std::path::Path;
-use tidegate_api::{CostOutlook, SplitLine, WhatIf, words};
+use tidegate_api::{CostOutlook, PodStartLine, SplitLine, WhatIf, words};
 use tidegate_domain::{Accused, Fleet, Name, RegionName};
 use tidegate_kernel::contingencies;
 
@@ -45,7 +45,7 @@ pub(crate) fn offline(dir: &Path, lose: &[String], out: Output) -> Result<u8, Fa
         return Err(Failure::new("the kernel gave no plan", "report this"));
     };
     let planned = words::what_if(fleet, lose, before.plan.as_ref(), after.plan.as_ref(), after.gaps);
-    answer(out, &planned, "STEADY")
+    answer(out, &WhatIf { pod_starts: PodStartLine::all(fleet, &after.starts), ..planned }, "STEADY")
 }
 
 fn answer(out: Output, planned: &WhatIf, before: &str) -> Result<u8, Failure> {
@@ -98,6 +98,9 @@ fn print(planned: &WhatIf, steady: &str) {
     let header =
         if planned.lost.is_empty() { "THEN".to_owned() } else { format!("WITHOUT {}", planned.lost.join(", ")) };
     out!("{}", table(&["CLASS", "CLIENTS", steady, &header], rows.collect()));
+    for start in &planned.pod_starts {
+        out!("{} {start}", state(if start.fits { "ok" } else { "warning" }));
+    }
     for database in &planned.databases {
         out!("{database}");
     }

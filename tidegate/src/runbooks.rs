@@ -34,6 +34,7 @@ pages!(
     "budget",
     "certificates",
     "clock-skew",
+    "cluster-unreachable",
     "control-plane-dead",
     "database-at-risk",
     "database-down",
@@ -41,6 +42,7 @@ pages!(
     "endpoint-down",
     "eviction",
     "feeds",
+    "forbidden-pods",
     "gossip-cut",
     "gray",
     "keyring",
@@ -66,6 +68,7 @@ pages!(
     "store-away",
     "store-full",
     "unbelieved",
+    "workload-problem",
 );
 
 /// `explain runbook NAME`, for programs.

@@ -69,13 +69,14 @@ pub(crate) fn state(word: &str) -> String {
 
 fn painted(word: &str, colours: bool) -> String {
     let (icon, colour) = match word {
-        "ok" | "healthy" | "synced" | "alive" | "on" | "up" | "carries" | "done" => ("+", Some(0)),
+        "ok" | "healthy" | "synced" | "alive" | "on" | "up" | "carries" | "done" | "steady" => ("+", Some(0)),
         "degraded" | "warning" | "stale" | "suspect" | "unknown" | "slow" | "idle" | "not sent" | "unheard" => {
             ("!", Some(1))
         }
         "down" | "failed" | "nacked" | "outage" | "alarm" | "off" | "excluded" | "silent" | "rolled back" => {
             ("x", Some(2))
         }
+        "stalled" | "blocked" | "unreachable" | "api unreachable" | "agent unreachable" => ("x", Some(2)),
         "WIDENS" => ("!", Some(2)),
         _ => ("-", None),
     };

@@ -1,5 +1,6 @@
 //! What the loop and the API share: immutable pictures, channels, and the tickets of people who wait.
 
+use crate::discovery::Discovery;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
 use crate::{clock, start};
@@ -51,6 +52,8 @@ pub(crate) struct App {
     /// Databases whose failover this server drives now.
     pub(crate) databases: Arc<Databases>,
     pub(crate) market: Arc<Market>,
+    /// The reports of cluster agents.
+    pub(crate) discovery: Arc<Discovery>,
     /// Another server has taken the store.
     pub(crate) stopped: AtomicBool,
     /// Join tokens that are open here.
@@ -90,6 +93,7 @@ impl App {
             addresses: Arc::default(),
             paging,
             databases: Arc::default(),
+            discovery: Arc::default(),
             stopped: AtomicBool::new(false),
             invitations: Arc::default(),
             tickets: Mutex::default(),

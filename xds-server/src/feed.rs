@@ -9,8 +9,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tidegate_controller::Input;
-use tidegate_domain::{Fleet, Millis, Name, VantageIx};
+use tidegate_domain::{Discovered, Fleet, Millis, Name, VantageIx};
 use tidegate_gossip::KeyFile;
 use tidegate_gossip::join::{Invitations, TOKEN_BYTES};
 use tidegate_identity::{Part, expect};
@@ -23,10 +24,15 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
 
+/// Changed samples of discovered pods are sent at most this often.
+const RESAMPLE: Duration = Duration::from_millis(200);
+
 /// The service; `fleet` holds what is committed.
 #[derive(Debug, Clone)]
 pub(crate) struct Feed {
     pub(crate) fleet: watch::Receiver<Option<Arc<Fleet>>>,
+    /// The addresses of discovered pods.
+    pub(crate) discovered: watch::Receiver<Arc<Discovered>>,
     /// Gossip addresses of servers.
     pub(crate) servers: Vec<String>,
     /// How new probers come in.
@@ -100,12 +106,16 @@ impl ProberFeed for Feed {
         }
         let servers = self.servers.clone();
         let mut held = have_revision;
-        let lists = WatchStream::new(self.fleet.clone()).filter_map(move |fleet| {
-            let fleet = fleet?;
+        let (fleet, discovered) = (self.fleet.clone(), self.discovered.clone());
+        let resampled = WatchStream::from_changes(discovered.clone()).throttle(RESAMPLE).map(drop);
+        let lists = WatchStream::new(fleet.clone()).map(drop).merge(resampled).filter_map(move |()| {
+            let fleet = fleet.borrow().clone()?;
             // What the prober holds now, which is not what it opened the stream with: a rollback is news too.
-            let news = held != fleet.revision.0;
+            // The revision does not cover the addresses of discovered pods.
+            let news = held != fleet.revision.0 || !fleet.kubernetes.pools.is_empty();
             held = fleet.revision.0.to_vec();
-            news.then(|| Ok(list(&fleet, &vantage, &servers)))
+            let discovered = Arc::clone(&discovered.borrow());
+            news.then(|| Ok(list(&fleet, &vantage, &servers, &discovered)))
         });
         let ends = move |behind: bool| (behind && !only).then(|| Err(elsewhere()));
         let end = WatchStream::new(self.behind.clone()).filter_map(ends);
@@ -139,10 +149,10 @@ impl ProberFeed for Feed {
 }
 
 /// The list as `vantage` gets it.
-fn list(fleet: &Fleet, vantage: &str, servers: &[String]) -> TargetList {
+fn list(fleet: &Fleet, vantage: &str, servers: &[String], discovered: &Discovered) -> TargetList {
     let me = fleet.vantages.iter().position(|v| v.name.as_str() == vantage).map(VantageIx::from);
     let (regions, apis) = me.map_or_else(Default::default, |me| tidegate_kernel::health::duties(fleet, me));
-    tidegate_prober::handout(fleet, &tidegate_prober::Assignment { regions, apis }, servers)
+    tidegate_prober::handout(fleet, &tidegate_prober::Assignment { regions, apis }, servers, discovered)
 }
 
 #[cfg(test)]
@@ -157,7 +167,18 @@ mod tests {
         let (fleet_out, fleet) = watch::channel(Some(Arc::new(first.clone())));
         let (invitations, inputs) = (Arc::default(), mpsc::channel(1).0);
         let door = Door { invitations, keyring: None, inputs };
-        (Feed { fleet, servers: Vec::new(), door, greetings: Arc::default(), behind }, fleet_out, first)
+        (
+            Feed {
+                fleet,
+                discovered: watch::channel(Arc::default()).1,
+                servers: Vec::new(),
+                door,
+                greetings: Arc::default(),
+                behind,
+            },
+            fleet_out,
+            first,
+        )
     }
 
     /// What the first vantage asks that has the list of `revision`.

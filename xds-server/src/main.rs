@@ -6,6 +6,7 @@
 mod admission;
 mod app;
 mod clock;
+mod discovery;
 mod feed;
 mod flags;
 mod http;

@@ -3,9 +3,11 @@
 //! What happens in this process is counted as it happens; everything else is made anew from one picture for each scrape,
 //! so that two scrapes at once never see each other's half.
 
+mod kubernetes;
+
 use prometheus::{Encoder, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use prometheus::{Opts, Registry, TextEncoder};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::ServerLine;
 use tidegate_api::present::{Present, clocks_apart, versions};
 use tidegate_controller::{Model, StoreState};
@@ -163,6 +165,7 @@ impl Metrics {
             overrides(&make, model)?;
             senses(&make, model)?;
             splits(&make, model)?;
+            kubernetes::export(&make, model)?;
             let behind = scene.engine.acked_by_all(model.generation).outstanding.len();
             make.gauge(
                 "edges_behind",
@@ -329,7 +332,12 @@ fn endpoints(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     let help = "Endpoints of a service in a region whose verdict is this one.";
     let endpoints = make.vec("endpoints", help, &["service", "region", "health"])?;
     let mut counts: BTreeMap<(ServiceIx, RegionIx), [i64; 4]> = BTreeMap::new();
-    for (endpoint, verdict) in fleet.endpoints.iter().zip(&model.state.endpoints) {
+    let pools = fleet.kubernetes.pools.iter().zip(&model.state.pools);
+    let idle: BTreeSet<usize> =
+        pools.filter(|(_, state)| state.idle).filter_map(|(pool, _)| Some(pool.endpoint?.at())).collect();
+    for (_, (endpoint, verdict)) in
+        fleet.endpoints.iter().zip(&model.state.endpoints).enumerate().filter(|(i, _)| !idle.contains(i))
+    {
         // Those without any are there too, so that a rule finds its series while all is well.
         let place = counts.entry((endpoint.service, endpoint.region)).or_default();
         place[HEALTHS.iter().position(|h| *h == verdict.health).unwrap_or(0)] += 1;

@@ -4,18 +4,19 @@ use crate::admission::Groups;
 use crate::app::App;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
-use crate::{clock, feed, http, senses, start};
+use crate::{clock, discovery, feed, http, senses, start};
 use anyhow::{Context, Result, bail};
 use futures::FutureExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tidegate_controller::{Controller, Detected, Effect, Head, Input, Trial, Tried, persist};
+use tidegate_controller::{Controller, Detected, Effect, Head, Input, Model, Trial, Tried, persist};
 use tidegate_domain::{Fleet, Plan};
 use tidegate_driven::Ground;
 use tidegate_gossip::{KeyFile, shell::Running};
 use tidegate_identity::{Identity, Listener, Spoken};
 use tidegate_peers::{self as peers, Home};
+use tidegate_proto::v1::cluster_agents_server::ClusterAgentsServer;
 use tidegate_proto::v1::prober_feed_server::ProberFeedServer;
 use tidegate_translate::hosts::{hosts, known, lost};
 use tidegate_translate::names::Addresses;
@@ -37,6 +38,8 @@ const LOADS: usize = 32_768;
 const BATCH: usize = 256;
 /// While edges have not all acknowledged, it is looked at so often.
 const UNACKED: Duration = Duration::from_millis(50);
+/// After discovered addresses were published, the next change waits at least this long, and gathers others.
+const REDISCOVER: Duration = Duration::from_millis(20);
 /// Host names are looked up so often.
 const RESOLVE: Duration = Duration::from_secs(5);
 
@@ -91,8 +94,9 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let books = look_on(&app, &mut tasks)?;
     let loaded = persist::load(&*store, candidate, env!("CARGO_PKG_VERSION"))?;
     app.names.start(hosts(&loaded.candidate.fleet)).await;
+    let pools = discovery::restore(&app.discovery, &*store)?;
     let mut the_loop = Loop::new(Arc::clone(&app), groups, fleet_out);
-    the_loop.take([Input::Loaded(Box::new(loaded))].into_iter().chain(books).collect()).await;
+    the_loop.take([Input::Loaded(Box::new(loaded))].into_iter().chain(books).chain(pools).collect()).await;
     let ended = tokio::select! {
         ended = the_loop.run(input_in, load_in) => ended,
         Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a part of the server ended")),
@@ -121,6 +125,7 @@ fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Inp
     let ground = Ground { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs, engine, peers };
     let (dir, model) = (flags.databases.as_deref(), move || driven.model.load_full());
     tasks.spawn(tidegate_driven::drive(dir, ground, Arc::clone(databases), model)?.map(Ok));
+    tasks.spawn(discovery::keep_saved(Arc::clone(app)));
     let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());
     let (books, readings) = app.market.open(&flags.market, &flags.name, beside)?;
     tasks.spawn(Arc::clone(&app.market).run(readings, move || priced.model.load_full()).map(Ok));
@@ -168,7 +173,18 @@ async fn grpc(
         .add_service(app.engine.service())
         .add_service(lrs::service(LoadConfig::new(groups, Arc::new(loads))))
         .add_service(app.peers.service())
-        .add_service(ProberFeedServer::new(feed::Feed { fleet, servers, door, greetings, behind }))
+        .add_service(ClusterAgentsServer::new(discovery::Agents {
+            discovery: Arc::clone(&app.discovery),
+            inputs: app.inputs.clone(),
+        }))
+        .add_service(ProberFeedServer::new(feed::Feed {
+            fleet,
+            discovered: app.discovery.samples(),
+            servers,
+            door,
+            greetings,
+            behind,
+        }))
         .serve_with_incoming_shutdown(incoming, ending.cancelled_owned())
         .await
         .context("the gRPC server ended")
@@ -193,11 +209,15 @@ struct Loop {
     standing: Option<Standing>,
     /// What one edge tries, and when it is looked at again.
     trial: Option<(Trial, Instant)>,
+    /// The generation and variant of the last publication.
+    logged: Option<(u64, String)>,
     /// Why it could not be sent there.
     untold: Option<String>,
     /// Not all edges hold the last decision, as far as the last picture knew.
     unacked: bool,
     resolve_at: Instant,
+    /// Changed addresses of pods are not published before this.
+    rediscover_at: Instant,
     /// What the store is busy with; each comes back as an input.
     writes: JoinSet<Input>,
     lookups: JoinSet<()>,
@@ -216,9 +236,11 @@ impl Loop {
             publisher: Publisher::default(),
             standing: None,
             trial: None,
+            logged: None,
             untold: None,
             unacked: false,
             resolve_at: Instant::now() + RESOLVE,
+            rediscover_at: Instant::now(),
             writes: JoinSet::new(),
             lookups: JoinSet::new(),
             keeps: JoinSet::new(),
@@ -262,7 +284,8 @@ impl Loop {
             .map_or(far, |at| Instant::now() + Duration::from_nanos(at.0.saturating_sub(clock::mono().0)));
         let asks = self.trial.is_some() || (self.unacked && self.app.peers.edges() > 0);
         let poll = if asks { Instant::now() + UNACKED } else { far };
-        wanted.min(self.resolve_at).min(far).min(poll)
+        let rediscover = if self.app.discovery.is_dirty() { self.rediscover_at } else { far };
+        wanted.min(self.resolve_at).min(far).min(poll).min(rediscover)
     }
 
     async fn take(&mut self, batch: Vec<Input>) {
@@ -281,23 +304,39 @@ impl Loop {
         // Before the effects: the first publication holds the routes of databases too.
         let model = self.controller.model();
         let rerouted = model.as_ref().is_some_and(|m| self.publisher.route(self.app.databases.routes.offer(m)));
+        let publishes = effects.iter().any(|e| matches!(e, Effect::Publish { .. }));
+        let rediscovered = model.as_ref().is_some_and(|m| self.rediscover(m, publishes));
         for effect in effects {
             self.run_effect(effect).await;
         }
-        if rerouted {
+        if rerouted || (rediscovered && !publishes) {
             self.put_out();
+        }
+        if rediscovered {
+            // However large the pools are, the loop spends at most a third of its time on them.
+            self.rediscover_at = Instant::now() + REDISCOVER.max(2 * started.elapsed());
         }
         if Instant::now() >= self.resolve_at {
             self.look_up_again();
         }
         if let Some(model) = model {
             self.unacked = model.decision.as_ref().is_some_and(|d| d.acked.is_none());
-            self.app.model.store(Some(Arc::new(model)));
+            let model = Arc::new(model);
+            self.app.model.store(Some(Arc::clone(&model)));
+            self.app.discovery.announce(&model);
         }
         for answer in answers {
             self.run_effect(answer).await;
         }
         self.app.metrics.step_seconds.observe(started.elapsed().as_secs_f64());
+    }
+
+    /// Hands the publisher the addresses of discovered pods, where they may have changed. Returns whether they have.
+    fn rediscover(&mut self, model: &Model, publishes: bool) -> bool {
+        // A cycle may have found a pool idle.
+        let cycled = self.app.model.load().as_ref().is_none_or(|last| last.cycles != model.cycles);
+        let due = self.app.discovery.is_dirty() && Instant::now() >= self.rediscover_at;
+        (publishes || cycled || due) && self.publisher.discover(&self.app.discovery.addresses(model))
     }
 
     async fn run_effect(&mut self, effect: Effect) {
@@ -391,7 +430,12 @@ impl Loop {
                 tracing::error!(decision, generation, "not published, what stood before stays: {error:#}");
             }
             Ok(untold) => {
-                tracing::info!(decision, generation, alone = variant, "published");
+                // Pods come and go all the time; that alone is not worth a line.
+                if self.logged.replace((*generation, variant.clone())).as_ref() != Some(&(*generation, variant.clone()))
+                    || fleet.kubernetes.pools.is_empty()
+                {
+                    tracing::info!(decision, generation, alone = variant, "published");
+                }
                 self.untold = untold;
                 self.app.databases.routes.published(&self.app.engine);
             }

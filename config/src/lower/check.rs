@@ -5,17 +5,18 @@ use super::{Built, Spot, last_of};
 use crate::fault::{Severity, Sink};
 use crate::raw::Raw;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Class, ClassIx, ClassMatch, Endpoint, Fleet, ProviderIx, Service, ServiceIx};
+use tidegate_domain::{Backends, Class, ClassIx, ClassMatch, Fleet, ProviderIx, Service, ServiceIx};
 
 /// References that every fleet needs, so that losing one still leaves two.
 const REFERENCES_MIN: usize = 3;
 
 pub(super) fn whole(raw: &Raw, built: &Built, sink: &mut Sink) {
     listeners(built, sink);
+    let backends = Backends::of(&built.fleet);
     for (i, service) in built.fleet.services.iter().enumerate() {
         matches(service, built, sink);
         if !built.doubtful {
-            places(ServiceIx::from(i), service, built, sink);
+            places(ServiceIx::from(i), service, &backends, built, sink);
         }
     }
     endpoints(built, sink);
@@ -79,17 +80,25 @@ fn matches(service: &Service, built: &Built, sink: &mut Sink) {
     }
 }
 
-fn places(at_service: ServiceIx, service: &Service, built: &Built, sink: &mut Sink) {
+fn places(at_service: ServiceIx, service: &Service, backends: &Backends, built: &Built, sink: &mut Sink) {
     let fleet = &built.fleet;
-    let own = |e: &&Endpoint| e.service == at_service;
-    let regions: BTreeSet<_> = fleet.endpoints.iter().filter(own).map(|e| e.region).collect();
+    let own: Vec<_> = backends.members(fleet).filter(|(_, e, _)| e.service == at_service).collect();
+    let regions: BTreeSet<_> = own.iter().map(|(_, e, _)| e.region).collect();
     for class in &service.classes {
-        let permitted: Vec<_> = regions.iter().filter(|r| fleet.permits(*class, **r)).collect();
+        let serving =
+            own.iter().filter(|(.., backend)| *backend == backends.of_class(*class)).map(|(_, e, _)| &e.region);
+        let permitted: Vec<_> = serving.filter(|r| fleet.permits(*class, **r)).collect();
         let providers: BTreeSet<ProviderIx> = permitted.iter().map(|r| fleet.provider_of(**r)).collect();
         let (spot, of) = (&built.class_at[class.at()], &fleet.classes[class.at()]);
         if permitted.is_empty() {
             let what = "no region with endpoints of this service lies in the permitted set".to_owned();
-            at(spot, ".permitted", what, "place an endpoint in a permitted country, or permit one that has some", sink);
+            at(
+                spot,
+                ".permitted",
+                what,
+                "place an endpoint in a permitted country (or a Cluster, with a Placement for this class), or permit one that has some",
+                sink,
+            );
             continue;
         }
         if providers.len() * usize::from(of.provider_share_max.get()) < 10_000 {
@@ -128,7 +137,7 @@ fn endpoints(built: &Built, sink: &mut Sink) {
             at(spot, ".name", what, "give each endpoint a name of its own", sink);
         }
         let address = (endpoint.service, &endpoint.host, endpoint.port);
-        if let Some(other) = addresses.insert(address, endpoint) {
+        if let Some(other) = addresses.insert(address, endpoint).filter(|_| !endpoint.is_discovered()) {
             let what = format!("{}:{} is endpoint `{}` already", endpoint.host, endpoint.port, other.name);
             at(spot, ".host", what, "keep one of the two", sink);
         }

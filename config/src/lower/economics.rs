@@ -9,8 +9,8 @@ use crate::raw::{At, BudgetSpec, Doc, EconomicsSpec, PoolSpec, Raw, WorkloadSpec
 use crate::units::{self, Expected};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, Budget, CarbonMethod, ClassIx, Economics, Fleet, MilliRps, Millis, PicoDollars, Pool, RegionIx, ServiceIx,
-    Workload,
+    Bps, Budget, CarbonMethod, ClassIx, Economics, Fleet, MilliRps, Millis, PicoDollars, Pool, RegionIx, Scaler,
+    ServiceIx, Workload,
 };
 
 const TICK_MIN: Millis = Millis(100);
@@ -60,7 +60,10 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) 
         (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect();
     for doc in &raw.workloads {
         if let Some(class) = classes.get(&doc.name.value) {
-            let made = workload(doc, *class, tables, sink);
+            let mut made = workload(doc, *class, tables, sink);
+            if doc.spec.overlap.is_none() {
+                made.overlap = double_running(fleet, *class);
+            }
             if !built.doubtful {
                 contradictions(doc, &made, fleet, &mut Spec(&doc.src, sink));
             }
@@ -186,6 +189,14 @@ fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut
     }
 }
 
+/// The time for which a move of the class runs pods on both sides.
+fn double_running(fleet: &Fleet, class: ClassIx) -> Millis {
+    let mut scaled =
+        fleet.kubernetes.placements.iter().filter(|p| p.scaled_by != Scaler::Nobody && p.per_pod().is_some());
+    let placement = scaled.find(|placement| placement.classes.contains(&class));
+    placement.map_or(Millis(0), |p| Millis(p.start_time.0.saturating_add(p.scale_down_after.0)))
+}
+
 fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec: &mut Spec) {
     let (raw, class) = (&doc.spec, &fleet.classes[made.class.at()]);
     if let Some(at) = raw.one_site.as_ref().filter(|at| at.value) {
@@ -212,7 +223,11 @@ fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec:
             spec.error(at, key, "no region is so near", "write a time above 0, or remove the key");
         }
     }
-    if class.migration_cost == PicoDollars::ZERO && raw.volume.is_none() && raw.overlap.is_none() {
+    if class.migration_cost == PicoDollars::ZERO
+        && raw.volume.is_none()
+        && raw.overlap.is_none()
+        && made.overlap == Millis(0)
+    {
         let what = "a move costs nothing, so it needs no evidence beyond `economicMargin`";
         spec.warn(&doc.name, "overlap", what, "state `overlap`, `volume` or the class's `migrationCost`");
     }

@@ -5,6 +5,7 @@ mod api;
 mod check;
 mod countries;
 mod economics;
+mod kubernetes;
 mod place;
 mod policy;
 mod rules;
@@ -144,6 +145,8 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<Tariff
     sort(&mut raw.workloads, "Workload", sink);
     sort(&mut raw.budgets, "Budget", sink);
     sort(&mut raw.tariffs, "Tariff", sink);
+    sort(&mut raw.clusters, "Cluster", sink);
+    sort(&mut raw.placements, "Placement", sink);
     bounds(&raw, sink);
     let tables = Tables {
         providers: Table::new("Provider", names(&raw.providers), &raw),
@@ -154,6 +157,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<Tariff
     let mut built = Built { doubtful: !raw.broken.is_empty(), ..Built::default() };
     place::lower(&raw, &tables, &mut built, sink);
     service::lower(&raw, &tables, &mut built, sink);
+    kubernetes::lower(&raw, &tables, &mut built, sink);
     built.fleet.rules = rules::lower(&raw, sink);
     check::whole(&raw, &built, sink);
     let policy = policy::lower(&raw, sink);
@@ -190,14 +194,15 @@ fn sort<S>(docs: &mut Vec<Doc<S>>, kind: &str, sink: &mut Sink) {
 
 fn bounds(raw: &Raw, sink: &mut Sink) {
     let classes = raw.services.iter().map(|s| s.spec.classes.value.len()).sum();
-    let endpoints = raw.services.iter().map(|s| s.spec.endpoints.value.len()).sum();
-    let counts: [(&str, usize, usize); 9] = [
+    let endpoints = raw.services.iter().filter_map(|s| Some(s.spec.endpoints.as_ref()?.value.len())).sum();
+    let counts: [(&str, usize, usize); 10] = [
         ("Provider", raw.providers.len(), FEW_MAX),
         ("Area", raw.areas.len(), FEW_MAX),
         ("Region", raw.regions.len(), FEW_MAX),
         ("Vantage", raw.vantages.len(), FEW_MAX),
         ("Reference", raw.references.len(), FEW_MAX),
         ("ClientGroup", raw.groups.len(), FEW_MAX),
+        ("Cluster", raw.clusters.len(), FEW_MAX),
         ("Service", raw.services.len(), MANY_MAX),
         ("residency class", classes, MANY_MAX),
         ("endpoint", endpoints, MANY_MAX),

@@ -5,7 +5,8 @@ use super::{Built, Spot, Tables, name, user_path};
 use crate::fault::{Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{
-    At, ClassSpec, Doc, DurationText, GrpcSpec, HealthCheckSpec, HttpSpec, MatchSpec, Raw, RouteSpec, ServiceSpec,
+    At, ClassSpec, Doc, DurationText, EndpointSpec, GrpcSpec, HealthCheckSpec, HttpSpec, MatchSpec, Raw, RouteSpec,
+    ServiceSpec,
 };
 use crate::units;
 use std::collections::BTreeSet;
@@ -27,7 +28,16 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
         let check = check(&spec.health_check, src, sink);
         let classes = classes(doc, at, tables, built, sink);
         let unmatched = unmatched(spec, &classes, src, built, sink);
-        endpoints(doc, at, tables, built, sink);
+        let placed = |name: &str| name.split_once('/').is_some_and(|(service, _)| service == doc.name.value);
+        match spec.endpoints.as_ref().filter(|listed| !listed.value.is_empty()) {
+            Some(listed) => endpoints(doc, listed, at, tables, built, sink),
+            None if raw.misses("Placement") || raw.placements.iter().any(|p| placed(&p.name.value)) => {}
+            None => {
+                let line = spec.endpoints.as_ref().map_or(doc.name.line, |listed| listed.line);
+                let fix = "add where it runs, or a Placement for each class";
+                sink.error(src, line, "spec.endpoints", "a service without an endpoint", fix);
+            }
+        }
         built.fleet.services.push(Service {
             name: name(&doc.name, src, "name", sink),
             listener,
@@ -373,11 +383,15 @@ fn unmatched(spec: &ServiceSpec, classes: &[ClassIx], src: &Src, built: &Built, 
     found
 }
 
-fn endpoints(doc: &Doc<ServiceSpec>, service: ServiceIx, tables: &Tables, built: &mut Built, sink: &mut Sink) {
-    let (src, specs) = (&doc.src, &doc.spec.endpoints);
-    if specs.value.is_empty() {
-        sink.error(src, specs.line, "spec.endpoints", "a service without an endpoint", "add where it runs");
-    }
+fn endpoints(
+    doc: &Doc<ServiceSpec>,
+    specs: &At<Vec<EndpointSpec>>,
+    service: ServiceIx,
+    tables: &Tables,
+    built: &mut Built,
+    sink: &mut Sink,
+) {
+    let src = &doc.src;
     let mut count: std::collections::BTreeMap<&str, usize> = std::collections::BTreeMap::new();
     let mut own: Vec<(Endpoint, Spot)> = Vec::new();
     for (i, spec) in specs.value.iter().enumerate() {

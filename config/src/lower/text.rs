@@ -30,7 +30,7 @@ macro_rules! as_text {
         }
     )*};
 }
-as_text! { DurationText TimeoutText ShareText LoadText MoneyText MomentText SizeText PowerText CarbonText DayText }
+as_text! { DurationText TimeoutText ShareText LoadText MoneyText MomentText SizeText StartRateText PowerText CarbonText DayText }
 
 /// A country; a fault where it is none.
 pub(crate) fn country(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> Option<Jurisdiction> {

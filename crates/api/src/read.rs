@@ -369,6 +369,9 @@ pub struct WhatIf {
     pub after: Vec<SplitLine>,
     /// What would not be served or run over a limit, in sentences; empty: the loss is covered.
     pub gaps: Vec<String>,
+    /// The pods that would have to start before `after` is reached.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pod_starts: Vec<crate::PodStartLine>,
     /// What would happen to each database that is no gap, in sentences.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub databases: Vec<String>,

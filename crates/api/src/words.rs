@@ -268,6 +268,7 @@ pub fn what_if(
         before,
         after,
         gaps,
+        pod_starts: Vec::new(),
         databases: Vec::new(),
         cost: None,
     }
@@ -442,6 +443,8 @@ pub fn alarm_kind(alarm: &Alarm) -> &'static str {
         Alarm::ApiTrouble { .. } => "api_trouble",
         Alarm::Partition => "gossip_cut",
         Alarm::Followed { .. } => "problem_followed",
+        Alarm::ClusterUnreachable { .. } => "cluster_unreachable",
+        Alarm::Workload { .. } => "workload",
         Alarm::PlanRefused { .. } => "plan_refused",
     }
 }

@@ -137,7 +137,7 @@ impl Controller {
         let unpublished = self.published.is_none();
         let moved = output.state.plan != input.state.plan || change.turn.is_some() || unpublished;
         let moves = &output.report.moves;
-        let sensed = moves.is_empty() && change.intents.is_none();
+        let sensed = moves.is_empty() && change.intents.is_none() && !only_scales_down(&input, &output);
         let urgent = unpublished || sensed || moves.iter().any(|m| m.kind == MoveKind::Safety);
         let safety = moved && urgent && change.asked.is_none();
         // What nobody asked for and is not urgent waits for the seconds of a trial: it would end it.
@@ -168,6 +168,7 @@ impl Controller {
                 // Its indexes are of the fleet before: measured anew within seconds.
                 view.traffic.clear();
                 view.endpoints.clear();
+                view.pods = self.clusters.view(&new.fleet, now.mono);
                 (new.clone(), tidegate_kernel::carry_over(&old.fleet, &self.state, &new.fleet))
             }
         };
@@ -393,7 +394,7 @@ impl Controller {
     /// The output's weights with the senses of now: it waited for the store while they went on.
     fn under_newer_senses(&self, output: CycleOutput) -> CycleOutput {
         // What the plan is made of comes from the plan; what the senses have found since stays.
-        let State { plan, ramps, moved, forced, returning, displaced, received, .. } = output.state;
+        let State { plan, ramps, moved, forced, returning, displaced, received, pools, .. } = output.state;
         let State {
             endpoints,
             regions,
@@ -433,6 +434,7 @@ impl Controller {
             unheard,
             received,
             followed,
+            pools,
         };
         let (verdicts, report) = ((*self.senses.verdicts).clone(), (*self.senses.report).clone());
         CycleOutput { state, verdicts, report, wake: self.senses.wake }
@@ -481,6 +483,13 @@ impl Pending {
     }
 }
 
+/// Whether the new plan differs from the old one in nothing but fewer replicas.
+fn only_scales_down(input: &CycleInput, output: &CycleOutput) -> bool {
+    let (Some(old), Some(new)) = (&input.state.plan, &output.state.plan) else { return false };
+    let lower = new.replicas != old.replicas && new.replicas.iter().all(|r| old.replicas_of(r.pool) >= Some(r.count));
+    lower && (&old.splits, &old.endpoints_out) == (&new.splits, &new.endpoints_out)
+}
+
 /// The output's senses with the weights that stood before.
 fn standing(input: &CycleInput, output: CycleOutput) -> CycleOutput {
     let CycleOutput { state, verdicts, mut report, wake } = output;
@@ -521,7 +530,9 @@ fn summary(live: &Live, before: Option<&Plan>, output: &CycleOutput) -> String {
             None => causes.push((m.kind, why, vec![what])),
         }
     }
-    let parts: Vec<String> =
+    let mut parts: Vec<String> =
         causes.into_iter().map(|(kind, why, list)| format!("{} ({why}): {}", kind.word(), list.join(", "))).collect();
+    let plans = before.zip(output.state.plan.as_ref());
+    parts.extend(plans.and_then(|(before, after)| tidegate_kernel::why::scaling_sentence(before, after, fleet)));
     clip(&parts.join("; "), SUMMARY_MAX)
 }

@@ -12,6 +12,7 @@ use crate::loads::{self, Loads};
 use crate::members::Members;
 use crate::model::{LastDecision, Model, StoreState};
 use crate::names::Names;
+use crate::observe::clusters::Clusters;
 use crate::reports::Reports;
 use crate::rollout::Rollouts;
 use crate::senses::Senses;
@@ -20,7 +21,7 @@ use crate::term::Part;
 use crate::window::Window;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Intents, Mask, Millis, Mono, Plan, State, Subject, View, Wall};
+use tidegate_domain::{Fleet, Intents, Mask, Millis, Mono, Plan, PodView, State, Subject, View, Wall};
 use tidegate_record::{Event, EventKind};
 
 /// A cycle runs at least so often, for staleness and alarms.
@@ -56,6 +57,7 @@ pub struct Controller {
     pub(crate) economy: Arc<Economy>,
     /// What edges measured within the last seconds.
     pub(crate) window: Window,
+    pub(crate) clusters: Clusters,
     /// Whom this server's gossip hears.
     members: Members,
     /// The newest generation that all edges hold.
@@ -117,6 +119,7 @@ impl Controller {
                     self.dirty |= self.reports.take(&live.fleet, report, now.mono) == Ok(true);
                 }
             }
+            Input::Cluster(update) => self.clusters.update(update, now.mono),
             Input::Readings(readings) => self.read(&readings, now),
             Input::Books(kept) => self.reopen(&kept),
             Input::Load(load) => self.load_report(None, &load, now.mono),
@@ -178,6 +181,7 @@ impl Controller {
             if self.due(now)
                 && let Some(live) = &self.live
             {
+                self.clusters.expect(&live.fleet, now.mono);
                 self.demand.settle(&live.fleet, now.mono);
                 self.window.forget(now.mono);
                 self.window.learn(&self.state.blamed, now.mono);
@@ -239,6 +243,13 @@ impl Controller {
     fn advance(&mut self, now: Now) {
         if !self.drives() {
             self.leave_trial(now);
+            if self.due(now) {
+                self.sense(now);
+            }
+            return;
+        }
+        let first = self.live.as_ref().filter(|_| self.state.plan.is_none() && self.asks.is_empty());
+        if self.pending.is_none() && first.is_some_and(|live| self.clusters.are_awaited(&live.fleet, now.mono)) {
             if self.due(now) {
                 self.sense(now);
             }
@@ -335,9 +346,21 @@ impl Controller {
                 .as_ref()
                 .map_or_else(Vec::new, |live| self.members.lost_for_good(&live.fleet, now.mono)),
             held_receivers: Vec::new(),
+            pods: self.live.as_ref().map(|live| self.pod_view(&live.fleet, now)).unwrap_or_default(),
             intents: intents.clone(),
             wall: now.wall,
         }
+    }
+
+    /// The observations that sizing needs.
+    fn pod_view(&self, fleet: &Fleet, now: Now) -> PodView {
+        if fleet.kubernetes.clusters.is_empty() {
+            return PodView::default();
+        }
+        let (plan_acknowledged, prices) = (self.acked == self.generation, self.economy.instance_prices.clone());
+        let mut view = PodView { plan_acknowledged, prices, ..self.clusters.view(fleet, now.mono) };
+        self.loads.describe_use(&self.names, now.mono, &mut view);
+        view
     }
 
     /// What time has ended, as a change to be written.
@@ -417,6 +440,7 @@ impl Controller {
             report: Arc::clone(&self.senses.report),
             reports: Arc::new(self.reports.newest.clone()),
             at_edges: Arc::clone(&self.senses.at_edges),
+            pods: Arc::clone(&self.senses.pods),
             economy: Arc::clone(&self.economy),
             loads: Arc::clone(&self.loads),
             intents: Arc::new(self.intents.clone()),

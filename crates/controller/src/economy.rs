@@ -10,7 +10,8 @@ use crate::solver::solve;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{
-    Arrived, Books, ClassIx, EndpointIx, Fact, Fleet, GroupIx, MilliRps, Millis, Mono, Quote, Unbelieved, Wall, Weighed,
+    Arrived, Books, ClassIx, EndpointIx, Fact, Fleet, GroupIx, MilliRps, Millis, Mono, PicoDollars, Quote, RegionIx,
+    Unbelieved, Wall, Weighed,
 };
 use tidegate_kernel::weigh::{self, Problem, Proposal, Scene};
 use tidegate_record::{EventKind, KeptBooks};
@@ -29,6 +30,8 @@ pub struct Economy {
     pub books: Arc<Books>,
     /// The last rulings, and who is evicted.
     pub weighed: Weighed,
+    /// The hourly cost of an instance in the regions whose prices were fresh at the last tick.
+    pub instance_prices: Vec<(RegionIx, PicoDollars)>,
     /// Until when each endpoint, or host, is under a notice.
     pub notices: BTreeMap<String, Wall>,
     /// Readings that were believed.
@@ -106,6 +109,7 @@ impl Economy {
         }
         self.solved = Arc::new(solved);
         (self.weighed.rulings, self.weighed.cheapest) = (Arc::new(said.rulings), said.cheapest);
+        self.instance_prices = said.instance_prices;
         self.weighings += 1;
     }
 
@@ -124,6 +128,7 @@ impl Economy {
             weighed: Weighed { evicted: self.evicted(new), ..Weighed::default() },
             demand: demand.collect(),
             solved: Arc::default(),
+            instance_prices: Vec::new(),
             ..self.clone()
         }
     }

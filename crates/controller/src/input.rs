@@ -1,6 +1,7 @@
 //! Everything that can happen to the controller: one closed enum. Stamped by the shell, never here.
 
 use crate::model::StoreState;
+use crate::observe::clusters::ClusterUpdate;
 use std::sync::Arc;
 use tidegate_domain::{
     Arrived, Cause, EndpointIx, Fleet, Millis, Mono, Name, Revision, RttClass, TargetState, VantageSelf, Wall,
@@ -387,6 +388,8 @@ pub enum Input {
     Loaded(Box<Loaded>),
     /// A vantage report arrived.
     Report(ReportIn),
+    /// A cluster agent reported. It starts no cycle: the next one, within a second, reads it.
+    Cluster(ClusterUpdate),
     /// What feeds say. Prices count from the next weighing on, a notice of eviction at once.
     Readings(Vec<Arrived>),
     /// The books that this server kept before it was started; after `Loaded`.

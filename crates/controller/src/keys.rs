@@ -23,6 +23,8 @@ pub const CONFIG: &str = "tidegate/v1/config/";
 /// Addresses of host names among the endpoints, as they were found last: documents of name and address lines, and more of them
 /// behind `/01` and so on where they are many. Written beside the journal, not in it: what stands here decides nothing.
 pub const RESOLVED: &str = "tidegate/v1/resolved";
+/// Followed by `CLUSTER/NAMESPACE/DEPLOYMENT`: the last known state of a pool, for a server that starts while its agent is away.
+pub const POOLS: &str = "tidegate/v1/pool/";
 /// The layout of all this, four bytes big-endian; absent: nobody had numbered it yet.
 pub const LAYOUT: &str = "tidegate/v1/layout";
 /// The layout that this build keeps. It reads the one before too.

@@ -22,6 +22,7 @@ mod loads;
 mod members;
 mod model;
 mod names;
+mod observe;
 pub mod persist;
 mod reload;
 mod reports;
@@ -49,6 +50,8 @@ pub use input::{
 pub use journal::told_again;
 pub use loads::{Connected, DrainPhase, DrainProgress, Loads};
 pub use model::{AlarmLine, AtEdges, LastDecision, Model, StoreState};
+pub use observe::clusters::ClusterUpdate;
+pub use observe::endpoints::{AddressChange, AddressSet};
 pub use reports::Unused;
 pub use term::{Claim, Identity};
 pub use what_if::{Foreseen, Later, Repriced, WhatIf};

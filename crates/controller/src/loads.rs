@@ -9,16 +9,19 @@
 
 use crate::input::{ClassLoad, LoadIn};
 use crate::model::Model;
+use crate::names::Names;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
-    Bps, ClassIx, Drain, EndpointIx, Fleet, GroupIx, Millis, Mono, Plan, RegionIx, Scope, ServiceIx, Serving,
+    Bps, ClassIx, Drain, EndpointIx, Fleet, GroupIx, Millis, Mono, Plan, PodView, RegionIx, Scope, ServiceIx, Serving,
 };
 
 /// An edge whose newest report is older does not report (it is asked for one every second).
 const FRESH: Millis = Millis(5_000);
 /// Edges that say nothing are forgotten after so long.
 const KEPT: Millis = Millis(3_600_000);
+/// An edge that has lost its servers routes by its last weights: what it sent last counts as in use for this long.
+const LAST_USE: Millis = Millis(600_000);
 /// Edges remembered at the most, with or without a stream.
 const EDGES_MAX: usize = 20_000;
 
@@ -45,6 +48,8 @@ struct Edge {
     server: Option<Arc<str>>,
     /// The newest stream: its number rises with every stream of that process.
     stream: u64,
+    /// Its client group; empty before its first report.
+    group: String,
     /// Since when that counts.
     opened: Mono,
     open: bool,
@@ -221,6 +226,31 @@ impl Loads {
         all
     }
 
+    /// Adds to `view` which groups are measured and which regions are in use, before pods are removed.
+    pub(crate) fn describe_use(&self, names: &Names, now: Mono, view: &mut PodView) {
+        let mut groups: BTreeMap<GroupIx, (bool, bool)> = BTreeMap::new();
+        let mut places: BTreeMap<&Place, (bool, bool)> = BTreeMap::new();
+        for edge in self.edges.values() {
+            if let Some(group) = names.group(&edge.group) {
+                let (reporting, stalled) = groups.entry(group).or_default();
+                *reporting |= edge.fresh(now);
+                *stalled |= edge.open && !edge.fresh(now) && now.since(edge.heard) < LAST_USE;
+            }
+            for (place, row) in edge.rows.iter().filter(|_| now.since(edge.heard) < LAST_USE) {
+                let (receiving, in_flight) = places.entry(place).or_default();
+                (*receiving, *in_flight) = (*receiving || row.issued > 0, *in_flight || row.open > 0);
+            }
+        }
+        (view.measured_groups, view.silent_groups) = groups.keys().partition(|group| groups[*group] == (true, false));
+        for ((class, region), (receiving, in_flight)) in places {
+            let place = names.class(class).zip(names.region(region));
+            view.receiving.extend(place.filter(|_| receiving));
+            view.in_flight.extend(place.filter(|_| in_flight));
+        }
+        view.receiving.sort_unstable();
+        view.in_flight.sort_unstable();
+    }
+
     /// Takes what an edge of `server` says (none: of this one); false where it is an older stream's word, or one edge too many.
     pub(crate) fn take(&mut self, server: Option<&Arc<str>>, load: &LoadIn, now: Mono) -> bool {
         let (edge, stream) = match load {
@@ -243,6 +273,7 @@ impl Loads {
         }
         (known.open, known.heard) = (!matches!(load, LoadIn::Gone { .. }), now);
         if let LoadIn::Reported { group, classes, .. } = load {
+            known.group.clone_from(group);
             let places = listed.by_group.get(group);
             known.take(listed.rows(classes), &|place| places.is_some_and(|p| p.contains(place)), now);
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{
     Alarm, ClassIx, Disposition, Drain, EndpointTraffic, Finding, Fleet, GroupIx, Intents, LostMember, Mask, MilliRps,
-    Mono, Plan, Reason, Report, Serving, SplitReport, State, Traffic, VantageReport, Verdict, VoteKind, Wall,
+    Mono, Plan, PodView, Reason, Report, Serving, SplitReport, State, Traffic, VantageReport, Verdict, VoteKind, Wall,
 };
 use tidegate_record::{Driver, Rollout};
 
@@ -98,6 +98,8 @@ pub struct Model {
     pub reports: Arc<Vec<Option<VantageReport>>>,
     /// What the last cycle read of the edges.
     pub at_edges: Arc<AtEdges>,
+    /// What the last cycle read of clusters and pods.
+    pub pods: Arc<PodView>,
     /// What edges report of their load.
     pub loads: Arc<Loads>,
     /// Prices, books and rulings.

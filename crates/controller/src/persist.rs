@@ -366,6 +366,15 @@ pub fn keep_resolved(
     store.txn(term.into_iter().fold(txn, |txn, term| txn.when(keys::TERM, own(term)))).map(|_| ())
 }
 
+/// Writes or deletes the last known state of a pool, unless `term` is over.
+///
+/// # Errors
+/// When the store is full or does not answer.
+pub fn keep_pool(store: &dyn Store, key: &str, value: Option<Vec<u8>>, term: u64) -> Result<(), StoreError> {
+    let op = value.map_or_else(|| Op::delete(key), |value| Op::put(key, value));
+    store.txn(Txn::of(vec![op]).when(keys::TERM, own(term))).map(|_| ())
+}
+
 /// Everything that the controller starts from; `version` is the program's.
 ///
 /// # Errors

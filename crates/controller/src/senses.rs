@@ -5,7 +5,9 @@ use crate::input::Now;
 use crate::model::{AlarmLine, AtEdges};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tidegate_domain::{Accused, CycleOutput, EndpointIx, Finding, Fleet, Health, Mono, Report, State, Verdict, View};
+use tidegate_domain::{
+    Accused, CycleOutput, EndpointIx, Finding, Fleet, Health, Mono, PodView, Report, State, Verdict, View,
+};
 use tidegate_record::EventKind;
 
 /// What the last cycle found.
@@ -16,6 +18,7 @@ pub(crate) struct Senses {
     pub(crate) wake: Option<Mono>,
     pub(crate) alarms: Vec<AlarmLine>,
     pub(crate) at_edges: Arc<AtEdges>,
+    pub(crate) pods: Arc<PodView>,
     /// The verdict last told of each place.
     told: BTreeMap<Accused, Health>,
     /// What has been known to live since it was last Down: what was never seen alive was not detected when it is called down.
@@ -39,6 +42,7 @@ impl Senses {
             let named = |a: Accused| (format!("{} {}", a.kind(), fleet.accused_name(a)), a);
             providers.chain(regions).chain(endpoints).map(named).collect()
         };
+        self.pods = Arc::default();
         let there = by_name(new);
         let moved =
             by_name(old).into_iter().filter_map(|(name, was)| Some((*there.get(&name)?, *self.told.get(&was)?)));
@@ -60,6 +64,7 @@ impl Controller {
     /// Keeps what a cycle reads of the edges for readers. Under a fleet that is not kept yet the indexes would be others.
     pub(crate) fn keep_edges(&mut self, view: &View, turns: bool, now: Mono) {
         if !turns {
+            self.senses.pods = Arc::new(view.pods.clone());
             self.reports.accusers.look(view, now);
         }
         let (demand, traffic, endpoints) = (view.measured_demand.clone(), view.traffic.clone(), view.endpoints.clone());

@@ -10,8 +10,8 @@ use crate::intents;
 use crate::model::Model;
 use std::sync::Arc;
 use tidegate_domain::{
-    Accused, CycleInput, Economics, Figure, Millis, Move, PicoDollars, Plan, Pool, Quote, Reason, Ruling, Scope,
-    ServiceIx, Sheet, View, Wall,
+    Accused, CycleInput, Economics, Figure, Millis, Move, PicoDollars, Plan, PodStart, Pool, Quote, Reason, Ruling,
+    Scope, ServiceIx, Sheet, View, Wall,
 };
 use tidegate_kernel::weigh::{self, Scene};
 
@@ -24,6 +24,8 @@ pub struct WhatIf {
     pub after: Option<Plan>,
     /// What would then not be served, or run over a limit, in sentences. Empty: the loss is covered.
     pub gaps: Vec<String>,
+    /// The pods that would have to start first.
+    pub starts: Vec<PodStart>,
 }
 
 /// How far ahead other prices are followed, in time of prices, and in how many steps at most.
@@ -143,7 +145,7 @@ impl Model {
             return Err(Denial::new(DenialKind::NotReady, "no plan is committed yet", lift));
         };
         let found = tidegate_kernel::what_if(input, lost);
-        Ok(WhatIf { before, after: found.plan, gaps: found.gaps })
+        Ok(WhatIf { before, after: found.plan, gaps: found.gaps, starts: found.starts })
     }
 
     /// The quotes under these prices. What is fresh now stays so.
@@ -185,6 +187,7 @@ impl Model {
             endpoints: self.at_edges.endpoints.clone(),
             lost_members: self.lost_members.clone(),
             held_receivers: Vec::new(),
+            pods: self.pods.as_ref().clone(),
             weighed: self.economy.weighed.clone(),
             intents: self.intents.as_ref().clone(),
             wall: now.wall,

@@ -4,6 +4,7 @@ use crate::economics::Economics;
 use crate::ids::{
     AreaIx, ClassIx, GroupIx, Jurisdiction, Name, ProviderIx, RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
+use crate::kubernetes::Kubernetes;
 use crate::time::{Millis, Wall};
 use crate::units::{Bps, MilliRps, PicoDollars};
 use crate::verdict::Accused;
@@ -38,6 +39,8 @@ pub struct Fleet {
     pub rules: Rules,
     /// Money and carbon; none: every class follows rings and `cost_per_million`.
     pub economics: Option<Economics>,
+    /// Clusters and the workloads placed on them.
+    pub kubernetes: Kubernetes,
 }
 
 impl Fleet {
@@ -300,9 +303,9 @@ pub struct Endpoint {
     pub service: ServiceIx,
     /// Its region.
     pub region: RegionIx,
-    /// IP address or host name.
+    /// IP address or host name. Empty where the addresses are discovered.
     pub host: String,
-    /// TCP port.
+    /// TCP port. 0 where the addresses are discovered.
     pub port: u16,
 }
 

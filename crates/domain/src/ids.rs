@@ -172,4 +172,10 @@ index! {
     VantageIx(u16);
     /// Position in [`crate::Fleet::groups`].
     GroupIx(u16);
+    /// Position in [`crate::Kubernetes::clusters`].
+    ClusterIx(u16);
+    /// Position in [`crate::Kubernetes::placements`].
+    PlacementIx(u32);
+    /// Position in [`crate::Kubernetes::pools`].
+    PoolIx(u32);
 }

@@ -13,11 +13,13 @@ pub mod economics;
 pub mod fleet;
 pub mod ids;
 pub mod intent;
+pub mod kubernetes;
 pub mod market;
 pub mod mask;
 pub mod observation;
 pub mod obstacle;
 pub mod plan;
+pub mod pods;
 pub mod report;
 pub mod rollout;
 pub mod state;
@@ -38,10 +40,14 @@ pub use fleet::{
     Provider, ProviderApi, Reference, Region, Route, Rules, Service, UserPath, Vantage,
 };
 pub use ids::{
-    AreaIx, ClassIx, EndpointIx, GroupIx, Jurisdiction, Name, NameError, ProviderIx, RegionIx, RegionName, Revision,
-    ServiceIx, VantageIx,
+    AreaIx, ClassIx, ClusterIx, EndpointIx, GroupIx, Jurisdiction, Name, NameError, PlacementIx, PoolIx, ProviderIx,
+    RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
 pub use intent::{ApiWord, Automation, Drain, Intents, Restore, Scope, Subject, Switch};
+pub use kubernetes::{
+    Backends, Cluster, DeploymentName, Kubernetes, Placement, PodPool, PoolKey, Reach, Scaler, ServicePort,
+    WorkloadRole,
+};
 pub use market::{Arrived, Fact, Figure, Quote, Reading, Signal, Unbelieved};
 pub use mask::{Mask, MoveKind, PolicyAnswer};
 pub use observation::{
@@ -49,6 +55,10 @@ pub use observation::{
 };
 pub use obstacle::{Obstacle, Refusal};
 pub use plan::{ClassSplit, Plan, Serving, Weight};
+pub use pods::{
+    ClusterObservation, Discovered, PodStart, PodView, PoolAddresses, PoolObservation, PoolProblem, PoolReport,
+    PoolState, PoolStatus, ProblemKind, Replicas,
+};
 pub use report::{Alarm, Disposition, Move, Reason, Reasons, RegionReport, Report, SplitReport};
 pub use rollout::RolloutStage;
 pub use state::{CycleInput, CycleOutput, Displaced, EndpointHealth, Pid, Ramp, RampPhase, State, WeightSnapshot};

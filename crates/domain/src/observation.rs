@@ -270,6 +270,8 @@ pub struct View {
     pub held_receivers: Vec<RegionIx>,
     /// What the last weighing said, and who is evicted.
     pub weighed: crate::weighed::Weighed,
+    /// The reports of cluster agents.
+    pub pods: crate::pods::PodView,
     /// What people want.
     pub intents: crate::intent::Intents,
     /// The clock of windows and expiry.

@@ -1,6 +1,7 @@
 //! Weights: what every client group is told about every class.
 
-use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx, Revision};
+use crate::ids::{ClassIx, EndpointIx, GroupIx, PoolIx, RegionIx, Revision};
+use crate::pods::Replicas;
 use crate::units::Bps;
 
 /// A region's share of a class at a client group.
@@ -42,6 +43,11 @@ pub struct ClassSplit {
     pub spill: Vec<Vec<RegionIx>>,
 }
 impl ClassSplit {
+    /// The regions to which requests are sent: none if all of them are shed.
+    pub fn receivers(&self) -> impl Iterator<Item = RegionIx> {
+        let routed = self.serving != Serving::Routed { shed: Bps::FULL };
+        self.weights.iter().filter(move |_| routed).map(|w| w.region)
+    }
     /// The share of `region`, zero where it has none.
     #[must_use]
     #[inline]
@@ -59,8 +65,15 @@ pub struct Plan {
     pub splits: Vec<ClassSplit>,
     /// Endpoints that are Down beside living siblings of the same service and region: left out of their locality.
     pub endpoints_out: Vec<EndpointIx>,
+    /// Wanted replicas, by pool. A pool without an entry is left alone.
+    pub replicas: Vec<Replicas>,
 }
 impl Plan {
+    /// The replicas wanted in `pool`; none if it is left alone.
+    #[must_use]
+    pub fn replicas_of(&self, pool: PoolIx) -> Option<u32> {
+        self.replicas.binary_search_by_key(&pool, |r| r.pool).ok().map(|at| self.replicas[at].count)
+    }
     /// The split of `class` for `group`.
     #[must_use]
     #[inline]

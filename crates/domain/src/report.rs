@@ -1,8 +1,9 @@
 //! Every plan explains itself: for every class, group and region why, and why not. One `Reason` feeds the log,
 //! `explain` and the API.
 
-use crate::ids::{ClassIx, GroupIx, Jurisdiction, ProviderIx, RegionIx, ServiceIx, VantageIx};
+use crate::ids::{ClassIx, ClusterIx, GroupIx, Jurisdiction, PoolIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
 use crate::mask::MoveKind;
+use crate::pods::{PoolProblem, PoolReport};
 use crate::time::Millis;
 use crate::units::{Bps, MilliRps};
 use crate::verdict::{Accused, Health, Slowness};
@@ -158,6 +159,15 @@ pub enum Reason {
         /// At most so long.
         left: Millis,
     },
+    /// The region's ready pods can take no more load.
+    ReadyPods {
+        /// The region.
+        region: RegionIx,
+        /// Its ready pods.
+        ready: u32,
+    },
+    /// The state of the region's pods is unknown, or they are pinned: only safety moves go there.
+    PodsHeld,
     /// A safety rule would break.
     Assertion {
         /// In words.
@@ -295,6 +305,20 @@ pub enum Alarm {
         /// Which service.
         service: ServiceIx,
     },
+    /// A cluster's agent or API has been unreachable for too long.
+    ClusterUnreachable {
+        /// The cluster.
+        cluster: ClusterIx,
+        /// The agent's explanation. Empty if the agent itself is unreachable.
+        api_error: String,
+    },
+    /// Something is wrong with a workload in a cluster.
+    Workload {
+        /// The pool.
+        pool: PoolIx,
+        /// The problem.
+        problem: PoolProblem,
+    },
     /// The plan's linter found a fault: the plan before it stays.
     PlanRefused {
         /// The linter's words.
@@ -311,4 +335,6 @@ pub struct Report {
     pub moves: Vec<Move>,
     /// Sorted, no duplicates.
     pub alarms: Vec<Alarm>,
+    /// By pool index.
+    pub pools: Vec<PoolReport>,
 }

@@ -5,6 +5,7 @@ use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx};
 use crate::mask::{Mask, MoveKind};
 use crate::observation::View;
 use crate::plan::Plan;
+use crate::pods::PoolState;
 use crate::report::Report;
 use crate::time::Mono;
 use crate::units::Bps;
@@ -129,6 +130,8 @@ pub struct State {
     pub followed: Vec<Followed>,
     /// Providers outside which too few of a large fleet are or were just heard, by provider index.
     pub unheard: Vec<Unheard>,
+    /// By pool index.
+    pub pools: Vec<PoolState>,
 }
 
 /// Everything that `kernel::cycle` reads. Encoded, it is what a replay starts from.

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Account, ApiTrouble, Blame, Books, ClassIx, ClassSplit, CutOff, Displaced, EndpointIx, Fleet, Followed, GroupIx,
-    Layout, Left, Mono, Outlier, Partition, PathFailure, PathFrom, Plan, ProviderIx, Ramp, Received, RegionIx,
-    ServiceIx, Serving, State, SuspectedPath, Trail, Unheard, VantageIx, Weight, WeightSnapshot, apportion,
+    Layout, Left, Mono, Outlier, Partition, PathFailure, PathFrom, Plan, PoolIx, ProviderIx, Ramp, Received, RegionIx,
+    Replicas, ServiceIx, Serving, State, SuspectedPath, Trail, Unheard, VantageIx, Weight, WeightSnapshot, apportion,
 };
 
 struct Names {
@@ -18,6 +18,7 @@ struct Names {
     endpoints: Vec<Option<EndpointIx>>,
     vantages: Vec<Option<VantageIx>>,
     services: Vec<Option<ServiceIx>>,
+    pools: Vec<Option<PoolIx>>,
 }
 
 /// For each old thing the new index of the same name.
@@ -48,9 +49,20 @@ impl Names {
             groups: by_name(old.groups.iter().map(|g| &g.name), new.groups.iter().map(|g| &g.name)),
             endpoints: by_name(endpoint_keys(old), endpoint_keys(new)),
             services: by_name(old.services.iter().map(|s| &s.name), new.services.iter().map(|s| &s.name)),
+            pools: pools(old, new),
             vantages: by_name(old.vantages.iter().map(|v| &v.name), new.vantages.iter().map(|v| &v.name)),
         }
     }
+}
+
+/// A pool keeps its cluster and Deployment. Of several workloads that watch those, the one of the same name is meant.
+fn pools(old: &Fleet, new: &Fleet) -> Vec<Option<PoolIx>> {
+    let keys =
+        |f: &Fleet| -> Vec<_> { f.pools().map(|(p, _)| (f.pool_key(p), f.placement_of(p).name.clone())).collect() };
+    let (old, new) = (keys(old), keys(new));
+    let exact = by_name(old.iter(), new.iter());
+    let renamed = by_name(old.iter().map(|key| &key.0), new.iter().map(|key| &key.0));
+    exact.into_iter().zip(renamed).map(|(exact, renamed): (Option<PoolIx>, _)| exact.or(renamed)).collect()
 }
 
 fn found<I: Copy>(map: &[Option<I>], at: usize) -> Option<I> {
@@ -110,6 +122,7 @@ pub fn carry_over(old: &Fleet, state: &State, new: &Fleet) -> State {
         unheard,
         received,
         followed,
+        pools: placed(|i| Some(found(&names.pools, i)?.at()), &state.pools, new.kubernetes.pools.len()),
     }
 }
 
@@ -265,7 +278,11 @@ fn plan(names: &Names, new: &Fleet, old: &Plan) -> Plan {
     splits.sort_by_key(|s| (s.class, s.group));
     let mut out: Vec<EndpointIx> = old.endpoints_out.iter().filter_map(|e| found(&names.endpoints, e.at())).collect();
     out.sort();
-    Plan { fleet: new.revision, splits, endpoints_out: out }
+    let replicas = old.replicas.iter().filter_map(|r| Some(Replicas { pool: found(&names.pools, r.pool.at())?, ..*r }));
+    let mut replicas: Vec<Replicas> = replicas.collect();
+    replicas.sort_by_key(|r| r.pool);
+    replicas.dedup_by_key(|r| r.pool);
+    Plan { fleet: new.revision, splits, endpoints_out: out, replicas }
 }
 
 /// None where class or group are gone, or every region that carried is: the next cycle plans it afresh.

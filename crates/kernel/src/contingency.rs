@@ -1,14 +1,16 @@
 //! What if: the plan under a loss, made and checked beforehand.
 
-use crate::cycle::decide;
+use crate::capacity::{self, Assume};
+use crate::cycle::{decide, plan_weights};
 use crate::health::{self, Judgement};
 use crate::lint;
 use crate::place::Question;
 use crate::why;
+use std::borrow::Cow;
 use std::sync::Arc;
 use tidegate_domain::{
-    Accused, Alarm, ClassIx, CycleInput, CycleOutput, EndpointHealth, EndpointIx, Fleet, Health, Mask, Mono, Plan,
-    RegionIx, Report, State, View,
+    Accused, Alarm, Backends, ClassIx, CycleInput, CycleOutput, EndpointHealth, Fleet, Health, Mask, Mono, Plan,
+    PodStart, PoolIx, RegionIx, Report, State,
 };
 
 /// One loss and its plan.
@@ -22,6 +24,8 @@ pub struct Contingency {
     pub report: Report,
     /// What would not be served, or why there is no plan. Empty: the loss is covered.
     pub gaps: Vec<String>,
+    /// The pods that would have to start. `plan` is the one that follows once they are ready.
+    pub starts: Vec<PodStart>,
 }
 
 /// The loss of each provider and of each region that has endpoints.
@@ -39,8 +43,14 @@ pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Accused>> {
 pub fn contingencies(fleet: &Fleet, mask: &Mask, losses: &[Vec<Accused>]) -> Vec<Contingency> {
     let now = Mono(1 << 50);
     let (fleet, mask) = (Arc::new(fleet.clone()), Arc::new(mask.clone()));
-    let well = under(&fleet, &mask, State::default(), &[], now);
-    losses.iter().map(|lost| contingency(&fleet, &mask, &well.1.state, lost, now)).collect()
+    let view = capacity::assumed_view(&fleet, None);
+    let mut input = CycleInput { fleet, mask, state: State::default(), view, now };
+    // The first plan starts the pods, the second gives them traffic, and the third adds the standby that waited for them.
+    for _ in 0..if input.fleet.kubernetes.pools.is_empty() { 1 } else { 3 } {
+        input.state = plan(&input, &given(&input, &[])).state;
+        input.view = capacity::assumed_view(&input.fleet, input.state.plan.as_ref());
+    }
+    losses.iter().map(|lost| contingency(&input, given(&input, lost), lost)).collect()
 }
 
 /// The losses of one provider or region that have no plan which serves everything, each as a sentence without full stop:
@@ -61,8 +71,7 @@ pub fn gaps(fleet: &Fleet, mask: &Mask) -> Vec<String> {
 pub fn what_if(input: &CycleInput, lost: &[Accused]) -> Contingency {
     let CycleInput { fleet, mask, state, view, now } = input;
     let judged = health::judge(fleet, mask, view, state, *now).without(fleet, lost, *now);
-    let output = decide(Question { fleet, mask, state, view, judged: &judged, now: *now });
-    checked(lost, input, output)
+    contingency(input, judged, lost)
 }
 
 /// A cycle of a future in which every verdict stays as `input.state` has it, but that `lost` are lost. Never to be acted on.
@@ -72,41 +81,71 @@ pub fn suppose(input: &CycleInput, lost: &[Accused]) -> CycleOutput {
     let mut judged = Judgement::remembered(state);
     judged.endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
     judged.regions.resize(fleet.regions.len(), Default::default());
-    decide(Question { fleet, mask, state, view, judged: &judged.without(fleet, lost, *now), now: *now })
+    let judged = judged.without(fleet, lost, *now);
+    plan_weights(Question { fleet, mask, state, view, judged: &judged, now: *now, assume: Assume::PodsStarted })
 }
 
-fn contingency(fleet: &Arc<Fleet>, mask: &Arc<Mask>, well: &State, lost: &[Accused], now: Mono) -> Contingency {
-    let (input, output) = under(fleet, mask, well.clone(), lost, now);
-    checked(lost, &input, output)
+fn plan(CycleInput { fleet, mask, state, view, now }: &CycleInput, judged: &Judgement) -> CycleOutput {
+    decide(Question { fleet, mask, state, view, judged, now: *now, assume: Assume::ReadyPods })
 }
 
-fn checked(lost: &[Accused], input: &CycleInput, output: CycleOutput) -> Contingency {
+/// Plans the loss. Where pods must start, plans it again with those pods ready.
+fn contingency(input: &CycleInput, mut judged: Judgement, lost: &[Accused]) -> Contingency {
     let fleet = &input.fleet;
-    let faults = lint::check(input, &output);
+    let mut input = Cow::Borrowed(input);
+    let is_lost = |pool: PoolIx| {
+        let region = fleet.cluster_of(pool).region;
+        lost.contains(&Accused::Region(region)) || lost.contains(&Accused::Provider(fleet.provider_of(region)))
+    };
+    for (pool, _) in fleet.pools().filter(|(pool, _)| is_lost(*pool)) {
+        input.to_mut().view.pods.pools.get_mut(pool.at()).into_iter().for_each(|observed| observed.fresh = false);
+    }
+    let mut output = plan(&input, &judged);
+    let starts = capacity::pod_starts(fleet, &input.view, &output);
+    if !starts.is_empty() {
+        for start in &starts {
+            let observed = &mut input.to_mut().view.pods.pools[start.pool.at()];
+            (observed.ready, observed.has_address) = (start.ready + start.pods, true);
+            let Some(endpoint) = fleet.kubernetes.pools[start.pool.at()].endpoint else { continue };
+            judged.endpoints[endpoint.at()].health = Health::Healthy;
+            judged.idle.get_mut(start.pool.at()).into_iter().for_each(|idle| *idle = false);
+        }
+        (judged.all_down, judged.out_of_sight) = health::lost(fleet, &judged);
+        output = plan(&input, &judged);
+    }
+    let faults = lint::check(&input, &output);
     let mut gaps: Vec<String> = faults.iter().map(ToString::to_string).collect();
-    let told = |a: &&Alarm| !matches!(a, Alarm::LongUnknown { .. });
+    // Problems of clusters and workloads are reported by themselves; what follows from them here is shedding.
+    let told = |a: &&Alarm| {
+        !matches!(a, Alarm::LongUnknown { .. } | Alarm::ClusterUnreachable { .. } | Alarm::Workload { .. })
+    };
     gaps.extend(output.report.alarms.iter().filter(told).map(|a| why::alarm_sentence(a, fleet)));
+    gaps.extend(capacity::late(fleet, &starts));
     let plan = output.state.plan.filter(|_| faults.is_empty());
-    Contingency { lost: lost.to_vec(), plan, report: output.report, gaps }
+    Contingency { lost: lost.to_vec(), plan, report: output.report, gaps, starts }
 }
 
-fn under(fleet: &Arc<Fleet>, mask: &Arc<Mask>, state: State, lost: &[Accused], now: Mono) -> (CycleInput, CycleOutput) {
-    let judged = judgement(fleet, mask, now, |e| {
-        if health::lies_in(fleet, EndpointIx::from(e), lost) { Health::Down } else { Health::Healthy }
-    });
-    let view = View::default();
-    let output = decide(Question { fleet, mask, state: &state, view: &view, judged: &judged, now });
-    (CycleInput { fleet: Arc::clone(fleet), mask: Arc::clone(mask), state, view, now }, output)
+/// The verdicts of a fleet in which `lost` are down and all else is healthy.
+fn given(input: &CycleInput, lost: &[Accused]) -> Judgement {
+    let CycleInput { fleet, mask, now, .. } = input;
+    judgement(
+        fleet,
+        mask,
+        *now,
+        |e| if health::lies_in(fleet, e.into(), lost) { Health::Down } else { Health::Healthy },
+    )
 }
 
 /// Verdicts that are given instead of judged.
 pub(crate) fn judgement(fleet: &Fleet, mask: &Mask, now: Mono, health: impl Fn(usize) -> Health) -> Judgement {
     let each: Vec<Health> = (0..fleet.endpoints.len()).map(health).collect();
     let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, well_since: None };
+    let backends = Backends::of(fleet);
     let alive = |c: ClassIx, r: RegionIx| {
-        let of = |e: &tidegate_domain::Endpoint| e.service == fleet.classes[c.at()].service && e.region == r;
         let known = |h: Health| matches!(h, Health::Healthy | Health::Degraded);
-        fleet.endpoints.iter().zip(&each).any(|(e, h)| of(e) && known(*h))
+        backends
+            .members(fleet)
+            .any(|(i, e, backend)| (backend, e.region) == (backends.of_class(c), r) && known(each[i]))
     };
     let allowed = |c: ClassIx, r: RegionIx| {
         let law = fleet.regions[r.at()].jurisdiction;
@@ -141,6 +180,7 @@ pub(crate) fn judgement(fleet: &Fleet, mask: &Mask, now: Mono, health: impl Fn(u
         verdicts: Vec::new(),
         doubted: Vec::new(),
         out_of_sight: Vec::new(),
+        idle: Vec::new(),
         all_down: (0..fleet.classes.len()).map(ClassIx::from).filter(|c| lost(*c)).collect(),
         wake: None,
     }

@@ -3,6 +3,7 @@
 //! Owns the order of the tiers and the memory between cycles. Refuses IO, clocks and chance: the same input gives the
 //! same output, and the same view and plan again change nothing.
 
+use crate::capacity::{self, Assume};
 use crate::explain;
 use crate::failback;
 use crate::follow;
@@ -13,7 +14,8 @@ use crate::place::{Case, Ground, Question};
 use crate::safety;
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, Pid, Ramp, RampPhase, Reason, State, WeightSnapshot,
+    Accused, CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, Pid, Ramp, RampPhase, Reason, State,
+    WeightSnapshot,
 };
 
 /// What the tiers work on.
@@ -133,12 +135,26 @@ impl Work {
 pub fn cycle(input: &CycleInput) -> CycleOutput {
     let CycleInput { fleet, mask, state, view, now } = input;
     let judged = health::judge(fleet, mask, view, state, *now);
-    let output = decide(Question { fleet, mask, state, view, judged: &judged, now: *now });
-    CycleOutput { verdicts: judged.verdicts, ..output }
+    let output = decide(Question { fleet, mask, state, view, judged: &judged, now: *now, assume: Assume::ReadyPods });
+    let idle = judged.idle_endpoints(fleet);
+    let mut verdicts = judged.verdicts;
+    if !idle.is_empty() {
+        verdicts.retain(|verdict| !matches!(verdict.accused, Accused::Endpoint(e) if idle.contains(&e.at())));
+    }
+    CycleOutput { verdicts, ..output }
 }
 
 /// The cycle behind the verdicts, which it does not copy into its output.
 pub(crate) fn decide(q: Question) -> CycleOutput {
+    let mut output = plan_weights(q);
+    if !q.fleet.kubernetes.clusters.is_empty() {
+        capacity::size(q, &mut output);
+    }
+    output
+}
+
+/// The weights alone, without replicas.
+pub(crate) fn plan_weights(q: Question) -> CycleOutput {
     let output = plan_once(q);
     let over = q.state.returning.iter().any(|r| output.state.returning.binary_search(r).is_err());
     if !over || !output.report.moves.is_empty() {
@@ -197,6 +213,7 @@ fn plan_once(q: Question) -> CycleOutput {
         unheard: q.judged.unheard.clone(),
         received: follow::received(&ground, &work),
         followed: q.judged.followed.clone(),
+        pools: q.state.pools.clone(),
     };
     CycleOutput { state, verdicts: Vec::new(), report, wake: work.wake }
 }

@@ -2,7 +2,8 @@
 //!
 //! Owns the preview. Refuses nothing by taste: each refusal names the rule and what would lift it.
 
-use crate::cycle::decide;
+use crate::capacity::Assume;
+use crate::cycle::plan_weights;
 use crate::health::Judgement;
 use crate::place::{Case, Ground, Question, Stand};
 use std::fmt;
@@ -131,14 +132,16 @@ pub fn drain_check(
     view.intents.drains.push(lasting);
     let mut state = state.clone();
     let Some(first) = state.plan.clone() else { return Err(DrainRefusal::NoPlan) };
-    let judged = Judgement::remembered(&state);
-    leaves_enough(&Ground::lay(Question { fleet, mask, state: &state, view: &view, judged: &judged, now }))?;
+    // Pods are started for a drain, so their present number does not refuse it.
+    let (judged, assume) = (Judgement::remembered(&state), Assume::PodsStarted);
+    leaves_enough(&Ground::lay(Question { fleet, mask, state: &state, view: &view, judged: &judged, now, assume }))?;
     let inside = |s: &ClassSplit, r: RegionIx| covers(fleet, drain, s.class, r);
     let mut steps: Vec<DrainStep> = Vec::new();
     let mut last = (first, Report::default());
     let mut clock = now;
     for _ in 0..STEPS_MAX {
-        let out = decide(Question { fleet, mask, state: &state, view: &view, judged: &judged, now: clock });
+        let out =
+            plan_weights(Question { fleet, mask, state: &state, view: &view, judged: &judged, now: clock, assume });
         let moves: Vec<Move> = out.report.moves.iter().filter(|m| is_ours(m, drain)).cloned().collect();
         if !moves.is_empty() {
             steps.push(DrainStep { after: clock.since(now), moves });

@@ -31,7 +31,7 @@ pub(crate) fn report(g: &Ground, work: &Work, plan: &Plan) -> Report {
         splits.push(SplitReport { class: after.class, group: after.group, regions, waits: waits(g, work, split) });
         moves.extend(moved(g, work, split, after));
     }
-    Report { splits, moves, alarms: alarms(g, plan) }
+    Report { splits, moves, alarms: alarms(g, plan), pools: Vec::new() }
 }
 
 fn waits(g: &Ground, work: &Work, split: usize) -> Vec<Reason> {
@@ -165,14 +165,24 @@ fn shut(g: &Ground, split: usize, region: RegionIx) -> Option<Reason> {
 /// Why a place that takes no economic move does not.
 pub(crate) fn unwelcome(g: &Ground, split: usize, region: RegionIx) -> Reason {
     let frozen = g.place(split, region).frozen.then(|| Reason::ApiTrouble { provider: g.q.fleet.provider_of(region) });
-    closed(g, split, region).or_else(|| shut(g, split, region)).or(frozen).unwrap_or(Reason::SafetyFirst)
+    closed(g, split, region)
+        .or_else(|| shut(g, split, region))
+        .or(frozen)
+        .or(g.place(split, region).pods_held.then_some(Reason::PodsHeld))
+        .unwrap_or(Reason::SafetyFirst)
 }
 
 /// Why no more fits there.
 pub(crate) fn full(g: &Ground, split: usize, region: RegionIx) -> Reason {
     match g.place(split, region) {
         place if place.evicted > 0 => Reason::Evicted { endpoints: place.evicted, of: place.total },
-        _ => Reason::Full { limit: MilliRps(limit(g, split, region)) },
+        _ => {
+            let (backend, limit) = (g.backend_of(split), limit(g, split, region));
+            let by_pods = g.pod_limit(backend, region, false) == g.backend_limit(split, region, false);
+            let ready =
+                g.backends.placement(backend).filter(|_| by_pods).and_then(|p| g.pods.ready_in(g.q.fleet, p, region));
+            ready.map_or(Reason::Full { limit: MilliRps(limit) }, |ready| Reason::ReadyPods { region, ready })
+        }
     }
 }
 
@@ -189,6 +199,9 @@ fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, (near, far): (u
     }
     if place.frozen {
         return Reason::ApiTrouble { provider: g.q.fleet.provider_of(region) };
+    }
+    if place.pods_held {
+        return Reason::PodsHeld;
     }
     let meant = |reason: &&Reason| match reason {
         Reason::Weighed(ruling) => ruling.goal.is_empty() || ruling.goal.iter().any(|w| w.region == region),
@@ -213,7 +226,7 @@ fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, (near, far): (u
 
 /// Usable capacity of the split's service there, in milli-rps.
 fn limit(g: &Ground, split: usize, region: RegionIx) -> u64 {
-    u64::try_from(g.service_limit(g.service_of(split), region) / 100_000_000).unwrap_or(u64::MAX)
+    u64::try_from(g.backend_limit(split, region, false) / 100_000_000).unwrap_or(u64::MAX)
 }
 
 /// Names the widest verdict that stands against the place.
@@ -256,7 +269,7 @@ fn by_user_path(g: &Ground, service: ServiceIx, region: RegionIx) -> Option<Reas
     let (places, own) = verdicts.split_at(verdicts.len().checked_sub(endpoints.len())?);
     let gray = |v: &&Verdict| v.health == Health::Degraded;
     let of_region = places.iter().filter(gray).find(|v| v.accused == Accused::Region(region));
-    let place = g.place_of(service, region);
+    let place = g.place_of(service.at(), region);
     let onwards = || endpoints.iter().zip(own).skip(place.first.at());
     let here = || onwards().filter(|(e, _)| (e.service, e.region) == (service, region)).take(place.total as usize);
     let verdict = of_region.or_else(|| here().map(|(_, v)| v).find(gray))?;

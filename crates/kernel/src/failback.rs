@@ -59,7 +59,6 @@ pub(crate) fn displaced_share(g: &Ground, split: usize, region: RegionIx) -> Opt
 /// Regions that are Down or drained and carry nothing fill by ramp later, as do those that a drain of one service has
 /// emptied of it; those that a ramp has filled do so no longer.
 pub(crate) fn returning(g: &Ground, work: &Work) -> Vec<RegionIx> {
-    let f = g.q.fleet;
     if !g.any_away && g.q.state.returning.is_empty() {
         return Vec::new();
     }
@@ -76,18 +75,18 @@ pub(crate) fn returning(g: &Ground, work: &Work) -> Vec<RegionIx> {
     // nobody can tell yet what a place will take that is frozen, or of which nothing is known: after a restart that is every one
     let mut untold = vec![true; g.regions];
     let mut emptied = vec![false; g.regions];
-    let mut kept = vec![false; f.services.len() * g.regions];
+    let mut kept = vec![false; g.backends.count() * g.regions];
     for split in g.sequence.iter().filter(|_| !g.q.view.intents.drains.is_empty()) {
         for (r, b) in work.now.row(*split).iter().enumerate() {
-            kept[g.service_of(*split).at() * g.regions + r] |= *b > 0;
+            kept[g.backend_of(*split) * g.regions + r] |= *b > 0;
         }
     }
-    for service in (0..f.services.len()).map(tidegate_domain::ServiceIx::from) {
+    for backend in 0..g.backends.count() {
         for (r, count) in used.iter_mut().enumerate() {
-            let place = g.place_of(service, RegionIx::from(r));
+            let place = g.place_of(backend, RegionIx::from(r));
             if place.stand != Stand::Empty {
                 count.0 += 1;
-                emptied[r] |= place.drain.is_some() && !kept[service.at() * g.regions + r];
+                emptied[r] |= place.drain.is_some() && !kept[backend * g.regions + r];
                 untold[r] &= place.stand == Stand::Unsure || place.frozen;
                 count.1 += usize::from(place.drain.is_some() || matches!(place.stand, Stand::Out | Stand::Held));
             }

@@ -19,7 +19,8 @@ pub(crate) fn follows(g: &Ground, split: usize, losses: &[RegionIx], gains: &[Re
     let service = g.service_of(split);
     // One that is over counts too while it is remembered: its endpoints rise later than that. One that is Down is left at once, but
     // where it is too large for that.
-    let by_steps = |b: &Blame| b.health != Health::Down || g.place_of(service, b.region).stand == Stand::Slow;
+    let by_steps =
+        |b: &Blame| b.health != Health::Down || g.place_of(g.backend_of(split), b.region).stand == Stand::Slow;
     let is_origin = |b: &&Blame| b.service == service && by_steps(b) && losses.contains(&b.region);
     let origins = || g.q.judged.blamed.iter().filter(is_origin);
     let (slow, erring): (Vec<&Blame>, Vec<&Blame>) = origins().partition(|b| b.slowness.is_some());

@@ -4,6 +4,7 @@
 
 use crate::pace::comes_back;
 use crate::place::{Case, Ground, Load, Place, Stand};
+use std::collections::BTreeSet;
 use tidegate_domain::{Bps, ClassSplit, Health, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
 /// A shed class fills again only where it gains so much at once: below, it would twitch with every rounding.
@@ -21,8 +22,10 @@ pub(crate) struct Ledger {
     pub(crate) loose: Vec<u16>,
     /// Per region, all services.
     load: Vec<Load>,
-    /// Service × region.
-    service_load: Vec<Load>,
+    /// Backend × region.
+    backend_load: Vec<Load>,
+    /// A goal may count on pods that have yet to start.
+    is_goal: bool,
 }
 
 /// Which places a pass may fill.
@@ -57,13 +60,13 @@ pub(crate) enum Receivers {
 
 impl Ledger {
     pub(crate) fn empty(g: &Ground) -> Self {
-        let services = g.q.fleet.services.len();
         Self {
             regions: g.regions,
             bps: vec![0; g.splits() * g.regions],
             loose: vec![0; g.splits()],
             load: vec![0; g.regions],
-            service_load: vec![0; services * g.regions],
+            backend_load: vec![0; g.backends.count() * g.regions],
+            is_goal: false,
         }
     }
     #[inline]
@@ -74,15 +77,15 @@ impl Ledger {
     pub(crate) fn row(&self, split: usize) -> &[u16] {
         &self.bps[split * self.regions..(split + 1) * self.regions]
     }
-    pub(crate) fn service_load(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
-        self.service_load[g.service_of(split).at() * self.regions + region.at()]
+    pub(crate) fn backend_load(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
+        self.backend_load[g.backend_of(split) * self.regions + region.at()]
     }
     /// Puts `amount` on a region, whatever the limit says.
     pub(crate) fn put(&mut self, g: &Ground, split: usize, region: RegionIx, amount: u16) {
         let load = quantum(g, split) * Load::from(amount);
         self.bps[split * self.regions + region.at()] += amount;
         self.load[region.at()] += load;
-        self.service_load[g.service_of(split).at() * self.regions + region.at()] += load;
+        self.backend_load[g.backend_of(split) * self.regions + region.at()] += load;
     }
     /// Takes up to `amount` from a region; returns what was there to take.
     pub(crate) fn take(&mut self, g: &Ground, split: usize, region: RegionIx, amount: u16) -> u16 {
@@ -91,24 +94,36 @@ impl Ledger {
         let load = quantum(g, split) * Load::from(taken);
         self.bps[at] -= taken;
         self.load[region.at()] -= load;
-        self.service_load[g.service_of(split).at() * self.regions + region.at()] -= load;
+        self.backend_load[g.backend_of(split) * self.regions + region.at()] -= load;
         taken
     }
     /// How many basis points of the split's demand still fit there, up to `want`.
     #[inline]
     pub(crate) fn room(&self, g: &Ground, split: usize, region: RegionIx, want: u16) -> u16 {
+        self.headroom(g, split, region, want, self.is_goal)
+    }
+    /// The same once every obtainable pod is ready.
+    pub(crate) fn goal_room(&self, g: &Ground, split: usize, region: RegionIx, want: u16) -> u16 {
+        self.headroom(g, split, region, want, true)
+    }
+    #[inline]
+    fn headroom(&self, g: &Ground, split: usize, region: RegionIx, want: u16, goal: bool) -> u16 {
         let one = quantum(g, split);
         if one == 0 {
-            return want;
+            return if g.pod_limit(g.backend_of(split), region, goal) == 0 { 0 } else { want };
         }
-        let room = self.free(g, split, region);
+        let room = self.free_load(g, split, region, goal);
         if room >= one * Load::from(want) { want } else { (room / one) as u16 }
     }
     /// What the split's service may still put there.
     #[inline]
     pub(crate) fn free(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
+        self.free_load(g, split, region, self.is_goal)
+    }
+    #[inline]
+    fn free_load(&self, g: &Ground, split: usize, region: RegionIx, goal: bool) -> Load {
         let all = g.limit[region.at()].saturating_sub(self.load[region.at()]);
-        all.min(g.service_limit(g.service_of(split), region).saturating_sub(self.service_load(g, split, region)))
+        all.min(g.backend_limit(split, region, goal).saturating_sub(self.backend_load(g, split, region)))
     }
     /// Puts `want`, the loose part of the split, where all that is loose of its class fits, beside the rest of it if that can be.
     /// Returns what was placed: all or nothing.
@@ -142,10 +157,10 @@ impl Ledger {
     }
     /// How far a region is over what the split's service may keep there.
     pub(crate) fn over(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
-        let service = g.service_of(split);
+        let backend = g.backend_of(split);
         let all = self.load[region.at()].saturating_sub(g.limit[region.at()]);
-        let own = self.service_load[service.at() * self.regions + region.at()];
-        all.max(own.saturating_sub(g.keeping_limit(service, region)))
+        let own = self.backend_load[backend * self.regions + region.at()];
+        all.max(own.saturating_sub(g.keeping_limit(backend, region)))
     }
     /// Fills up to `want` by the order of preference; returns what was placed.
     pub(crate) fn fill(&mut self, g: &Ground, split: usize, want: u16, pass: Pass) -> u16 {
@@ -252,13 +267,14 @@ pub(crate) fn quantum(g: &Ground, split: usize) -> Load {
 pub(crate) fn pinned(place: &Place) -> bool {
     match place.stand {
         Stand::Slow | Stand::Unsure | Stand::Cut | Stand::Held | Stand::Out => true,
-        Stand::Empty | Stand::Fit => place.drain.is_some() || place.frozen,
+        Stand::Empty | Stand::Fit => place.drain.is_some() || place.frozen || place.pods_held,
     }
 }
 
-/// Whether a pass is kept from changing the place by its provider's API. A first plan is bound by nothing that stands.
+/// Whether a pass is kept from changing the place by its provider's API or its pods. A first plan is bound by nothing that stands.
 fn is_frozen(place: &Place, pass: Pass) -> bool {
-    place.frozen && pass.kind != MoveKind::Safety && !matches!(pass.to, Receivers::Unjudged | Receivers::Thawed)
+    let frozen = place.frozen && pass.to != Receivers::Thawed;
+    (frozen || place.pods_held) && pass.kind != MoveKind::Safety && pass.to != Receivers::Unjudged
 }
 
 /// Whether a pass may fill the region.
@@ -272,7 +288,7 @@ pub(crate) fn receives(g: &Ground, split: usize, region: RegionIx, pass: Pass) -
     if place.drain.is_some() || !may || is_frozen(place, pass) || g.q.view.held_receivers.contains(&region) {
         return false;
     }
-    let returning = || g.is_returning(g.service_of(split), region);
+    let returning = || g.is_returning(g.backend_of(split), region);
     match place.stand {
         Stand::Empty => false,
         Stand::Fit => match pass.to {
@@ -289,9 +305,14 @@ pub(crate) fn receives(g: &Ground, split: usize, region: RegionIx, pass: Pass) -
 
 /// The standing plan as basis points of demand. A split that is not in it, or carries nothing, is fresh.
 pub(crate) fn standing(g: &Ground) -> (Ledger, Vec<bool>) {
+    of_plan(g, g.q.state.plan.as_ref())
+}
+
+/// The same for any plan.
+pub(crate) fn of_plan(g: &Ground, plan: Option<&Plan>) -> (Ledger, Vec<bool>) {
     let mut ledger = Ledger::empty(g);
     let mut fresh = vec![true; g.splits()];
-    let Some(plan) = &g.q.state.plan else { return (ledger, fresh) };
+    let Some(plan) = plan else { return (ledger, fresh) };
     for s in &plan.splits {
         let split = s.class.at() * g.groups + s.group.at();
         let known =
@@ -300,7 +321,8 @@ pub(crate) fn standing(g: &Ground) -> (Ledger, Vec<bool>) {
         if !known {
             continue;
         }
-        fresh[split] = s.weights.is_empty();
+        let awaits_pods = shed == Bps::FULL && g.backends.placement(g.backend_of(split)).is_some();
+        fresh[split] = s.weights.is_empty() || (awaits_pods && !g.carries_anywhere(g.backend_of(split)));
         lay_weights(g, &mut ledger, split, &s.weights, shed);
     }
     (ledger, fresh)
@@ -309,12 +331,12 @@ pub(crate) fn standing(g: &Ground) -> (Ledger, Vec<bool>) {
 /// The standing plan's loads, without any rounding.
 pub(crate) struct Standing {
     load: Vec<Load>,
-    service_load: Vec<Load>,
+    backend_load: Vec<Load>,
 }
 impl Standing {
     pub(crate) fn of(g: &Ground) -> Self {
         let mut load = vec![0; g.regions];
-        let mut service_load = vec![0; g.q.fleet.services.len() * g.regions];
+        let mut backend_load = vec![0; g.backends.count() * g.regions];
         for s in g.q.state.plan.iter().flat_map(|p| &p.splits) {
             let split = s.class.at() * g.groups + s.group.at();
             let (Serving::Routed { shed }, true) = (s.serving, s.group.at() < g.groups && split < g.splits()) else {
@@ -324,16 +346,16 @@ impl Standing {
                 let carried = Load::from(10_000 - shed.get());
                 let here = Load::from(g.demand[split]) * carried * Load::from(w.share.get());
                 load[w.region.at()] += here;
-                service_load[g.service_of(split).at() * g.regions + w.region.at()] += here;
+                backend_load[g.backend_of(split) * g.regions + w.region.at()] += here;
             }
         }
-        Self { load, service_load }
+        Self { load, backend_load }
     }
     /// Whether the region is over what the split's service may keep there.
     pub(crate) fn is_over(&self, g: &Ground, split: usize, region: RegionIx) -> bool {
-        let service = g.service_of(split);
-        let own = self.service_load[service.at() * g.regions + region.at()];
-        self.load[region.at()] > g.limit[region.at()] || own > g.keeping_limit(service, region)
+        let backend = g.backend_of(split);
+        let own = self.backend_load[backend * g.regions + region.at()];
+        self.load[region.at()] > g.limit[region.at()] || own > g.keeping_limit(backend, region)
     }
 }
 
@@ -379,9 +401,8 @@ pub(crate) fn spill(g: &Ground, split: usize, weights: &[Weight]) -> Vec<Vec<Reg
         |r: &RegionIx| standing.is_none_or(|s| s.share(*r) > Bps::ZERO || s.spill.iter().any(|ring| ring.contains(r)));
     for region in g.ranked(split) {
         let place = g.place(split, *region);
-        let open = place.stand != Stand::Empty && place.drain.is_none();
-        let fit = !matches!(place.stand, Stand::Out | Stand::Cut)
-            && (g.enters(g.service_of(split), *region) || stood(region));
+        let open = place.stand != Stand::Empty && place.drain.is_none() && !place.starting;
+        let fit = !matches!(place.stand, Stand::Out | Stand::Cut) && (g.enters(split, *region) || stood(region));
         let alive = fit || g.case[split] == Case::AllDown;
         let carries = weights.iter().any(|w| w.region == *region);
         if open && alive && !carries && g.may(split, *region, MoveKind::Safety) {
@@ -413,7 +434,7 @@ pub(crate) fn write(g: &Ground, before: &Ledger, after: &Ledger, rewrite: &[bool
         });
     }
     let endpoints_out = endpoints_out(g, &splits);
-    Plan { fleet: g.q.fleet.revision, splits, endpoints_out }
+    Plan { fleet: g.q.fleet.revision, splits, endpoints_out, replicas: Vec::new() }
 }
 
 /// Endpoints that are Down beside living siblings, or that the edges find worse than these, where the plan sends anyone. While
@@ -426,20 +447,21 @@ fn endpoints_out(g: &Ground, splits: &[ClassSplit]) -> Vec<tidegate_domain::Endp
     if g.all_up && before.is_empty() {
         return Vec::new();
     }
-    let mut used = vec![false; f.services.len() * g.regions];
+    let mut used = vec![false; g.backends.count() * g.regions];
     for s in splits {
-        let service = f.classes[s.class.at()].service.at();
+        let backend = g.backends.of_class(s.class);
         for r in s.weights.iter().map(|w| w.region).chain(s.spill.iter().flatten().copied()) {
-            used[service * g.regions + r.at()] = true;
+            used[backend * g.regions + r.at()] = true;
         }
     }
     let is = |i: usize, health: Health| g.health_of(i.into()) == health;
     let out = |i: &usize| before.binary_search(&(*i).into()).is_ok();
-    let mut all: Vec<usize> = (0..f.endpoints.len())
-        .filter(|i| !is(*i, Health::Healthy))
-        .filter(|i| {
-            let e = &f.endpoints[*i];
-            let place = g.place_of(e.service, e.region);
+    let idle = g.q.judged.idle_endpoints(f);
+    let members = || g.backends.members(f).filter(|(i, ..)| !idle.contains(i));
+    let mut all: Vec<usize> = members()
+        .filter(|(i, ..)| !is(*i, Health::Healthy))
+        .filter(|(i, e, backend)| {
+            let place = g.place_of(*backend, e.region);
             let beside_living = !matches!(place.stand, Stand::Out | Stand::Held | Stand::Empty);
             let answers = g.q.judged.endpoints.get(*i).is_some_and(|h| h.well_since.is_some());
             let acted = !(g.is_held(e.service) || answers)
@@ -449,15 +471,19 @@ fn endpoints_out(g: &Ground, splits: &[ClassSplit]) -> Vec<tidegate_domain::Endp
             let goes = (is(*i, Health::Down) && acted || worse) && beside_living;
             let untold = is(*i, Health::Unknown) || (is(*i, Health::Down) && place.stand == Stand::Held);
             let stays = untold && out(i) && !matches!(place.stand, Stand::Out | Stand::Empty);
-            used[e.service.at() * g.regions + e.region.at()] && (goes || stays)
+            used[backend * g.regions + e.region.at()] && (goes || stays)
         })
+        .map(|(i, ..)| i)
         .collect();
+    all.sort_unstable();
+    all.dedup();
     if all.iter().any(|i| !is(*i, Health::Down)) {
-        let site = |i: usize| f.endpoints[i].service.at() * g.regions + f.endpoints[i].region.at();
-        let mut left = vec![0_i64; f.services.len() * g.regions];
-        (0..f.endpoints.len()).for_each(|i| left[site(i)] += 1);
-        all.iter().for_each(|i| left[site(*i)] -= 1);
-        all.retain(|i| is(*i, Health::Down) || left[site(*i)] > 0);
+        let sites = || members().map(|(i, e, backend)| (i, backend * g.regions + e.region.at()));
+        let mut remains = vec![false; used.len()];
+        sites().filter(|(i, _)| all.binary_search(i).is_err()).for_each(|(_, site)| remains[site] = true);
+        let last: BTreeSet<usize> =
+            sites().filter(|(_, site)| used[*site] && !remains[*site]).map(|(i, _)| i).collect();
+        all.retain(|i| is(*i, Health::Down) || !last.contains(i));
     }
     all.into_iter().map(Into::into).collect()
 }
@@ -475,7 +501,7 @@ pub(crate) fn thawed_target(g: &Ground, now: &Ledger) -> Ledger {
 
 fn target_for(g: &Ground, now: &Ledger, to: Receivers) -> Ledger {
     let stays = |place: &Place| pinned(&Place { frozen: place.frozen && to != Receivers::Thawed, ..*place });
-    let mut goal = Ledger::empty(g);
+    let mut goal = Ledger { is_goal: true, ..Ledger::empty(g) };
     let open = || g.sequence.iter().copied();
     for split in open() {
         if g.case[split] == Case::Open && g.is_weighed(split) {

@@ -15,6 +15,7 @@ pub mod weigh;
 pub mod why;
 
 mod authorize;
+mod capacity;
 mod carry;
 mod contingency;
 mod cycle;
@@ -32,6 +33,7 @@ mod safety;
 mod unrest;
 
 pub use authorize::{Authorized, Refusal, authorize};
+pub use capacity::is_forbidden;
 pub use carry::{carry_books, carry_over};
 pub use contingency::{Contingency, contingencies, gaps, single_losses, suppose, what_if};
 pub use cycle::cycle;

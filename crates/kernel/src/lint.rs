@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::{
-    Alarm, Bps, ClassIx, ClassSplit, CycleInput, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Move, MoveKind, Plan,
-    RegionIx, ServiceIx, Serving,
+    Alarm, Backends, Bps, ClassIx, ClassSplit, CycleInput, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Move,
+    MoveKind, Plan, RegionIx, ServiceIx, Serving,
 };
 
 mod limits;
 mod paces;
+mod pods;
 
 /// Which rule a plan breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,6 +47,8 @@ pub enum Rule {
     Unexplained,
     /// An endpoint left out that is neither Down nor worse than its siblings by the edges' word, or that has no living sibling.
     Endpoints,
+    /// I17: pods are removed that serve traffic, are below a minimum, or cannot be observed.
+    ScaleDown,
 }
 
 /// One fault of a plan.
@@ -101,6 +104,10 @@ struct Lint<'a> {
     fleet: &'a Fleet,
     plan: &'a Plan,
     moves: BTreeMap<(ClassIx, GroupIx), &'a Move>,
+    backends: Backends,
+    /// Endpoints of idle pools, by the finding of the cycle.
+    idle: BTreeSet<usize>,
+    /// Backend × region.
     sites: Vec<Site>,
     drained: Vec<bool>,
     policy: Vec<[bool; 3]>,
@@ -137,16 +144,22 @@ impl<'a> Lint<'a> {
                 | Alarm::ApiTrouble { .. }
                 | Alarm::Partition
                 | Alarm::Followed { .. }
+                | Alarm::ClusterUnreachable { .. }
+                | Alarm::Workload { .. }
                 | Alarm::PlanRefused { .. } => {}
             }
         }
         let paused = !input.view.intents.automation.safety.is_on(input.view.wall);
+        let backends = Backends::of(f);
+        let idle = f.kubernetes.pools.iter().zip(&output.state.pools).filter(|(_, state)| state.idle);
         let mut lint = Self {
             input,
             fleet: f,
             plan,
             moves: output.report.moves.iter().map(|m| ((m.class, m.group), m)).collect(),
-            sites: vec![Site::default(); f.services.len() * f.regions.len()],
+            sites: vec![Site::default(); backends.count() * f.regions.len()],
+            backends,
+            idle: idle.filter_map(|(pool, _)| Some(pool.endpoint?.at())).collect(),
             drained: vec![false; f.services.len() * f.regions.len()],
             policy: Vec::new(),
             laws: 0,
@@ -169,8 +182,13 @@ impl<'a> Lint<'a> {
 
     fn count_endpoints(&mut self, output: &CycleOutput) {
         let s = &output.state;
-        for (i, e) in self.fleet.endpoints.iter().enumerate() {
-            let site = &mut self.sites[e.service.at() * self.fleet.regions.len() + e.region.at()];
+        let (idle, backends) = (&self.idle, &self.backends);
+        let members = |of_idle: bool| backends.members(self.fleet).filter(move |(i, ..)| idle.contains(i) == of_idle);
+        for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
+            let site = &mut self.sites[backend * self.fleet.regions.len() + e.region.at()];
+            if site.total > 0 && idle.contains(&i) {
+                continue;
+            }
             let provider = self.fleet.regions[e.region.at()].provider;
             let evicted = self.input.view.weighed.is_evicted(i.into());
             let wide = evicted
@@ -229,7 +247,7 @@ impl<'a> Lint<'a> {
         self.fleet.classes[class.at()].service
     }
     fn site(&self, class: ClassIx, region: RegionIx) -> Site {
-        self.sites[self.service(class).at() * self.fleet.regions.len() + region.at()]
+        self.sites[self.backends.of_class(class) * self.fleet.regions.len() + region.at()]
     }
     fn is_drained(&self, class: ClassIx, region: RegionIx) -> bool {
         self.drained[self.service(class).at() * self.fleet.regions.len() + region.at()]
@@ -399,12 +417,21 @@ impl<'a> Lint<'a> {
 
     fn endpoints(&mut self) {
         let before: BTreeSet<&EndpointIx> = self.input.state.plan.iter().flat_map(|p| &p.endpoints_out).collect();
-        let mut out: BTreeMap<(ServiceIx, RegionIx), u32> = BTreeMap::new();
+        let mut has_sibling = BTreeSet::new();
+        if !self.plan.endpoints_out.is_empty() {
+            let members = || self.backends.members(self.fleet).filter(|(i, ..)| !self.idle.contains(i));
+            let out: BTreeSet<usize> = self.plan.endpoints_out.iter().map(|e| e.at()).collect();
+            let remaining: BTreeSet<_> =
+                members().filter(|(i, ..)| !out.contains(i)).map(|(_, e, b)| (b, e.region)).collect();
+            has_sibling.extend(
+                members().filter(|(i, e, b)| out.contains(i) && remaining.contains(&(*b, e.region))).map(|m| m.0),
+            );
+        }
         for e in &self.plan.endpoints_out {
             let Some(endpoint) = self.fleet.endpoints.get(e.at()) else {
                 return self.blame(Rule::Endpoints, None, None, "an unknown endpoint is left out");
             };
-            let site = self.sites[endpoint.service.at() * self.fleet.regions.len() + endpoint.region.at()];
+
             let own = self.health.get(e.at()).map_or(Health::Unknown, |h| h.health);
             let stood = before.contains(e);
             let worse = own == Health::Degraded && self.alone.contains(e);
@@ -412,9 +439,7 @@ impl<'a> Lint<'a> {
                 || own == Health::Down
                 || worse
                 || (own == Health::Unknown && stood);
-            let siblings = out.entry((endpoint.service, endpoint.region)).or_default();
-            *siblings += 1;
-            if !caused || *siblings >= site.total {
+            if !caused || !has_sibling.contains(&e.at()) {
                 self.blame(Rule::Endpoints, None, Some(endpoint.region), "an endpoint is left out without cause");
             }
         }

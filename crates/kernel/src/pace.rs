@@ -3,6 +3,7 @@
 //! Owns pacing: share cap, settle time, minimum residency, freeze, the switches. Refuses to touch a split that the safety
 //! tier has just moved, and everything that safety rules forbid.
 
+use crate::capacity::Assume;
 use crate::cycle::Work;
 use crate::failback::is_displaced;
 use crate::follow::follows;
@@ -73,18 +74,23 @@ fn frozen<'a>(g: &'a Ground) -> Option<(&'a str, Wall)> {
 
 /// What holds every step that is not for safety.
 pub(crate) fn held(g: &Ground, split: usize) -> Option<(Reason, Option<Mono>)> {
-    let (rules, view) = (&g.q.fleet.rules, g.q.view);
+    steps_paused(g).or_else(|| {
+        let next = g.next_step(split)?;
+        Some((Reason::ShareCap { cap: g.q.fleet.rules.share_cap, left: next.since(g.q.now) }, Some(next)))
+    })
+}
+
+/// The pause or freeze window that holds paced steps everywhere, and when it ends.
+pub(crate) fn steps_paused(g: &Ground) -> Option<(Reason, Option<Mono>)> {
+    let view = g.q.view;
     if view.intents.ramps_paused {
         return Some((Reason::RampHeld, None));
     }
     if let Some(until) = view.intents.ramps_aborted_until.filter(|u| *u > view.wall) {
         return Some((Reason::RampHeld, Some(g.q.now + (until - view.wall))));
     }
-    if let Some((reason, until)) = frozen(g) {
-        return Some((Reason::Frozen { reason: reason.to_owned() }, Some(g.q.now + (until - view.wall))));
-    }
-    let next = g.next_step(split)?;
-    Some((Reason::ShareCap { cap: rules.share_cap, left: next.since(g.q.now) }, Some(next)))
+    let (reason, until) = frozen(g)?;
+    Some((Reason::Frozen { reason: reason.to_owned() }, Some(g.q.now + (until - view.wall))))
 }
 
 /// The first of these places, in the split's order, whose provider's API keeps it from changing.
@@ -134,7 +140,7 @@ fn leave(g: &Ground, work: &mut Work, split: usize, unrest: &Unrest, such: impl 
     if all == 0 {
         return;
     }
-    let step = all.min(g.q.fleet.rules.share_cap.get());
+    let step = all.min(g.step_cap());
     let pass = |capped, to| Pass { kind: MoveKind::Voluntary, capped, to };
     // taken first: what leaves a provider's one region may go to its other, and is no part of its share any more
     let mut taken = Vec::new();
@@ -285,8 +291,8 @@ pub(crate) fn ramp<'a>(g: &Ground<'a>, split: usize, kind: MoveKind) -> Option<&
 
 /// How much of what is `left` the next step moves.
 fn stride(g: &Ground, now: &Ledger, split: usize, kind: MoveKind, gains: &[RegionIx], left: u16) -> (u16, Pid) {
-    let cap = g.q.fleet.rules.share_cap.get();
-    if kind != MoveKind::Economic || !g.is_weighed(split) {
+    let cap = g.step_cap();
+    if kind != MoveKind::Economic || g.q.assume == Assume::MovesFinished || !g.is_weighed(split) {
         return (left.min(cap), Pid::default());
     }
     let headroom = gains.iter().fold(0, |sum, r| sum + now.room(g, split, *r, pid::HEADROOM_MAX - sum));

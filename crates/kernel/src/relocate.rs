@@ -8,7 +8,7 @@ use crate::cycle::Work;
 use crate::ledger::{Ledger, Pass, Receivers, pinned, quantum, receives};
 use crate::place::{Case, Ground, Load, Stand};
 use std::collections::BTreeSet;
-use tidegate_domain::{MoveKind, RegionIx, ServiceIx};
+use tidegate_domain::{MoveKind, RegionIx};
 
 /// Searches of one cycle at most: a fleet that sheds in more places than this is planned by the plain order alone.
 const SEARCHES_MAX: usize = 128;
@@ -75,11 +75,10 @@ fn stays(g: &Ground, split: usize, region: RegionIx) -> bool {
     g.case[split] != Case::Open || g.is_held(g.service_of(split)) || pinned(place) || place.stand == Stand::Empty
 }
 
-/// What is in the way of `split` on `region`: the region as a whole, or its own service's living endpoints.
-fn obstacle(g: &Ground, now: &Ledger, split: usize, region: RegionIx, least: Load) -> (RegionIx, Option<ServiceIx>) {
-    let service = g.service_of(split);
-    let own = g.service_limit(service, region).saturating_sub(now.service_load(g, split, region));
-    (region, (own < least).then_some(service))
+/// What is in the way of `split` on `region`: the region as a whole, or its own backend's living endpoints.
+fn obstacle(g: &Ground, now: &Ledger, split: usize, region: RegionIx, least: Load) -> (RegionIx, Option<usize>) {
+    let own = g.backend_limit(split, region, false).saturating_sub(now.backend_load(g, split, region));
+    (region, (own < least).then_some(g.backend_of(split)))
 }
 
 /// Breadth first over regions: the shortest chain that ends in room for `least`, else the one to the lowest class.
@@ -101,10 +100,10 @@ fn search(g: &Ground, now: &Ledger, split: usize, least: Load) -> Option<(Vec<Li
         if fits(&link) {
             return Some((links, End::Room(at)));
         }
-        let service = obstacle(g, now, link.split, link.region, least).1;
+        let backend = obstacle(g, now, link.split, link.region, least).1;
         for other in g.sequence.iter().rev().copied() {
             let has = quantum(g, other) * Load::from(now.get(other, link.region));
-            let helps = service.is_none_or(|s| s == g.service_of(other));
+            let helps = backend.is_none_or(|b| b == g.backend_of(other));
             if has < least || !helps || other == link.split || stays(g, other, link.region) {
                 continue;
             }

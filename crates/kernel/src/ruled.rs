@@ -35,7 +35,7 @@ pub(crate) fn coming_back(g: &Ground, split: usize, now: &Ledger) -> Vec<(Region
     let asked = |r: &RegionIx| g.restored(split, *r).is_some() || comes_back(g, split, *r);
     let owed = |r: RegionIx| {
         let missing = displaced_share(g, split, r)?.get().saturating_sub(now.get(split, r));
-        Some((r, now.room(g, split, r, missing))).filter(|(_, owed)| *owed > 0 && receives(g, split, r, pass))
+        Some((r, now.goal_room(g, split, r, missing))).filter(|(_, owed)| *owed > 0 && receives(g, split, r, pass))
     };
     g.ranked(split).iter().copied().filter(asked).filter_map(owed).collect()
 }

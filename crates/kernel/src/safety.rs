@@ -102,7 +102,7 @@ fn hold_open(g: &Ground, work: &mut Work, split: usize, before_down: Option<&Pla
     let options = [narrow(&earlier, undrained), narrow(&standing, undrained), narrow(&standing, lawful)];
     let held = options.into_iter().find(|w| !w.is_empty()).unwrap_or_else(|| {
         let all: Vec<RegionIx> = g.ranked(split).iter().copied().filter(|r| lawful(*r)).collect();
-        let open = all.iter().find(|r| undrained(**r)).or(all.first());
+        let open = all.iter().min_by_key(|r| (g.place(split, **r).starting, !undrained(**r)));
         open.map(|r| vec![Weight { region: *r, share: Bps::FULL }]).unwrap_or_default()
     });
     let shed = g.q.state.plan.as_ref().and_then(|p| p.split(class, group)).map(|s| s.serving);
@@ -240,8 +240,8 @@ fn evict(g: &Ground, work: &mut Work, split: usize, want: u16, acute: bool, tail
             }
             // another service's leaving helps only as far as the service's own living endpoints hold
             let own_room =
-                g.service_limit(g.service_of(split), *region).saturating_sub(work.now.service_load(g, split, *region));
-            let sibling = g.service_of(victim) == g.service_of(split);
+                g.backend_limit(split, *region, false).saturating_sub(work.now.backend_load(g, split, *region));
+            let sibling = g.backend_of(victim) == g.backend_of(split);
             let most = if sibling { wish } else { (own_room / one).min(u128::from(wish)) as u16 };
             let fits = work.now.room(g, split, *region, wish);
             if most <= fits {

@@ -2,9 +2,11 @@
 
 mod money;
 mod next;
+mod pods;
 
 pub use money::{ruling_sentence, shares_sentence};
 pub use next::would_change;
+pub use pods::pool_sentence;
 
 use std::collections::BTreeSet;
 use tidegate_domain::{
@@ -73,6 +75,10 @@ pub fn sentence(reason: &Reason, fleet: &Fleet) -> String {
         Reason::Unsettled { left } => {
             format!("what moved where it would go has to settle first, {left} more")
         }
+        Reason::ReadyPods { region, ready } => {
+            format!("limited by ready pods: {} has {ready}", fleet.regions[region.at()].name)
+        }
+        Reason::PodsHeld => "its pods are unobserved or pinned by volumes, so only safety moves go there".to_owned(),
         Reason::Assertion { rule } => format!("a safety rule would break: {rule}"),
     }
 }
@@ -118,6 +124,15 @@ pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
             "{}: what failed in one place came along when its traffic left; the fault is the requests' or the load's",
             fleet.services[service.at()].name
         ),
+        Alarm::ClusterUnreachable { cluster, api_error } => {
+            let name = &fleet.kubernetes.clusters[cluster.at()].name;
+            let cause = match api_error.is_empty() {
+                true => "no report from its cluster-agent; check that the agent runs and reaches this server",
+                false => api_error,
+            };
+            format!("cluster {name} is unreachable and is not scaled: {cause}")
+        }
+        Alarm::Workload { pool, problem } => format!("{}: {}", fleet.pool_name(*pool), problem.message),
         Alarm::PlanRefused { fault } => format!("the plan was refused and the one before stays: {fault}"),
     }
 }
@@ -277,9 +292,22 @@ pub fn change_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
         named("puts back", &endpoints(before, after)),
         named("into the spill order:", &places(&entered)),
         named("out of the spill order:", &places(&left)),
+        scaling_sentence(before, after, fleet),
         order_only.then(|| "the spill order itself".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+/// The changes of the wanted replicas: `scales payroll/eu in gcp-nl-1 from 2 to 10`.
+#[must_use]
+pub fn scaling_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<String> {
+    let change = |(pool, _)| match (before.replicas_of(pool), after.replicas_of(pool)) {
+        (Some(old), Some(new)) if old != new => Some(format!("{} from {old} to {new}", fleet.pool_name(pool))),
+        (None, Some(new)) => Some(format!("{} to {new}", fleet.pool_name(pool))),
+        (Some(_), None) => Some(format!("{} no longer", fleet.pool_name(pool))),
+        (Some(_) | None, _) => None,
+    };
+    named("scales", &fleet.pools().filter_map(change).collect::<Vec<_>>())
 }
 
 /// Places that are in the spill order of some split of `after` and were neither in it nor carrying in `before`.

@@ -36,7 +36,12 @@ impl Suppose {
             let foreseen = model.foresee(&lost, &prices, now)?;
             (Some(outlook(fleet, asked, &foreseen)), foreseen.at_once)
         };
-        Ok(WhatIf { cost, ..words::what_if(fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps) })
+        let pod_starts = tidegate_api::PodStartLine::all(fleet, &found.starts);
+        Ok(WhatIf {
+            cost,
+            pod_starts,
+            ..words::what_if(fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps)
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use tidegate_controller::{Model, Now, StoreState};
-use tidegate_domain::{Accused, Alarm, Fleet, Health, Millis};
+use tidegate_domain::{Accused, Alarm, Fleet, Health, Millis, ProblemKind};
 
 /// A server that decides nothing for so long is silent, as the rule `TidegateServerSilent` says.
 const SILENT: Millis = Millis(15_000);
@@ -101,6 +101,18 @@ pub(crate) fn alarm(fleet: &Fleet, alarm: &Alarm) -> (&'static str, Vec<(&'stati
         }
         Alarm::Partition => ("TidegateGossipCut", vec![]),
         Alarm::Followed { service: of } => ("TidegateProblemFollowed", vec![service(of.at())]),
+        Alarm::ClusterUnreachable { cluster, api_error: _ } => {
+            ("TidegateClusterUnreachable", vec![("cluster", fleet.kubernetes.clusters[cluster.at()].name.to_string())])
+        }
+        Alarm::Workload { pool, problem } => {
+            let forbidden = problem.kind == ProblemKind::Forbidden;
+            let labels = vec![
+                ("workload", fleet.placement_of(*pool).name.clone()),
+                ("cluster", fleet.cluster_of(*pool).name.to_string()),
+                ("kind", problem.kind.as_str().to_owned()),
+            ];
+            (if forbidden { "TidegateForbiddenPods" } else { "TidegateWorkloadProblem" }, labels)
+        }
         Alarm::PlanRefused { fault: _ } => ("TidegatePlanRefused", vec![]),
     }
 }

@@ -88,6 +88,7 @@ impl Bundle {
                 }
             }
         }
+        share_denials(fleet, &mut out.mask);
         out
     }
 
@@ -135,5 +136,21 @@ impl Bundle {
             });
         }
         out.mask.answers.insert(key, answer);
+    }
+}
+
+/// Classes that share a Deployment share its pods, so a country that policy denies to one is denied to all.
+fn share_denials(fleet: &Fleet, mask: &mut Mask) {
+    for (pool, _) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()) {
+        let (classes, country) =
+            (&fleet.placement_of(pool).classes, fleet.regions[fleet.cluster_of(pool).region.at()].jurisdiction);
+        for kind in MoveKind::ALL {
+            let Some(denied) = classes.iter().find(|class| !mask.allows(**class, country, kind)) else { continue };
+            let reason =
+                format!("shares its pods with {}: {}", fleet.class_name(*denied), mask.reason(*denied, country, kind));
+            for class in classes.iter().filter(|class| *class != denied) {
+                mask.answers.insert((*class, country, kind), PolicyAnswer { allow: false, reason: reason.clone() });
+            }
+        }
     }
 }

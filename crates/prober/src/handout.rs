@@ -1,6 +1,7 @@
 //! The list as the servers hand it to one vantage: the other end of [`crate::List`].
 
-use tidegate_domain::{CheckKind, Fleet, Millis, ProviderApi};
+use crate::list::DISCOVERED_HOST;
+use tidegate_domain::{CheckKind, Discovered, Fleet, Millis, ProviderApi};
 use tidegate_proto::v1::{Check, GrpcCheck, HttpCheck, ReferenceHost, Target, TargetList, TcpCheck, UserPath, check};
 
 /// Version of `TargetList`.
@@ -18,7 +19,7 @@ pub struct Assignment {
 /// The list of `fleet` for one vantage: the endpoints, then the providers' APIs, called `api/PROVIDER` as no endpoint can be.
 /// `servers` are gossip addresses besides those of the fleet's vantages.
 #[must_use]
-pub fn handout(fleet: &Fleet, mine: &Assignment, servers: &[String]) -> TargetList {
+pub fn handout(fleet: &Fleet, mine: &Assignment, servers: &[String], discovered: &Discovered) -> TargetList {
     let references = fleet.references.iter().map(|r| ReferenceHost {
         name: r.name.to_string(),
         address: r.address.clone(),
@@ -27,9 +28,25 @@ pub fn handout(fleet: &Fleet, mine: &Assignment, servers: &[String]) -> TargetLi
     let peers = fleet.vantages.iter().map(|v| v.gossip.clone()).chain(servers.iter().cloned());
     let is = |of: &[bool], at: usize| of.get(at).copied().unwrap_or(false);
     let endpoints = fleet.endpoints.iter().map(|e| {
-        let (check, assigned) = (&fleet.services[e.service.at()].check, is(&mine.regions, e.region.at()));
-        target(e.name.to_string(), (&e.host, e.port), check, assigned)
+        let (service, assigned) = (&fleet.services[e.service.at()], is(&mine.regions, e.region.at()));
+        if !e.is_discovered() {
+            return target(e.name.to_string(), (&e.host, e.port), &service.check, assigned);
+        }
+        // A shared gateway routes by host name, so the probe sends the one that clients send.
+        let domain =
+            service.domains.iter().find(|domain| !domain.contains('*')).map_or(service.name.as_str(), String::as_str);
+        Target {
+            host: DISCOVERED_HOST.to_owned(),
+            ..target(e.name.to_string(), (domain, 80), &service.check, assigned)
+        }
     });
+    let mut endpoints: Vec<Target> = endpoints.collect();
+    for (pool, endpoint) in fleet.pools().filter_map(|(index, pool)| Some((index, pool.endpoint?))) {
+        let target = &mut endpoints[endpoint.at()];
+        target.sample =
+            discovered.get(&fleet.pool_key(pool)).iter().flat_map(|a| &a.sample).map(ToString::to_string).collect();
+        target.assigned &= !target.sample.is_empty();
+    }
     let apis = fleet.apis.iter().enumerate().map(|(i, ProviderApi { provider, host, port, check })| {
         let name = format!("api/{}", fleet.providers[provider.at()].name);
         target(name, (host, *port), check, is(&mine.apis, i))
@@ -37,7 +54,7 @@ pub fn handout(fleet: &Fleet, mine: &Assignment, servers: &[String]) -> TargetLi
     TargetList {
         format: FORMAT,
         revision: fleet.revision.0.to_vec(),
-        targets: endpoints.chain(apis).collect(),
+        targets: endpoints.into_iter().chain(apis).collect(),
         references: references.collect(),
         peers: peers.collect(),
     }
@@ -78,5 +95,6 @@ fn target(name: String, (host, port): (&str, u16), check: &tidegate_domain::Chec
             user_path,
         }),
         assigned,
+        sample: Vec::new(),
     }
 }

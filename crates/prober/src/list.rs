@@ -22,6 +22,21 @@ pub struct List {
     pub peers: Vec<SocketAddr>,
 }
 
+impl List {
+    /// Whether `other` differs at most in its sampled addresses.
+    #[must_use]
+    pub fn is_resampled(&self, other: &Self) -> bool {
+        let bare = |list: &Self| {
+            let targets = list.targets.iter().map(|target| Target { sample: Vec::new(), ..target.clone() });
+            Self { targets: targets.collect(), ..list.clone() }
+        };
+        self.targets.iter().any(|target| !target.sample.is_empty()) && bare(self) == bare(other)
+    }
+}
+
+/// The host of a target whose addresses are discovered. It is never looked up.
+pub(crate) const DISCOVERED_HOST: &str = "discovered.invalid";
+
 /// One endpoint to be probed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
@@ -35,6 +50,8 @@ pub struct Target {
     pub check: Check,
     /// Whether this vantage probes it.
     pub assigned: bool,
+    /// For discovered pods: the addresses over which probes rotate, instead of `host` and `port`.
+    pub sample: Vec<SocketAddr>,
 }
 
 /// A host outside the fleet.
@@ -116,6 +133,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
     if wire.host.is_empty() || !Check::is_sendable(&wire.host) {
         return Err(bad("a host holds no spaces or control characters, and is not empty"));
     }
+    let sample: Result<Vec<SocketAddr>, _> = wire.sample.iter().map(|address| address.parse()).collect();
     Ok(Target {
         endpoint: wire.endpoint.clone(),
         host: wire.host.clone(),
@@ -129,6 +147,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
             user_path,
         },
         assigned: wire.assigned,
+        sample: sample.map_err(|_| bad("a sampled address is not `ip:port`"))?,
     })
 }
 

@@ -275,6 +275,8 @@ impl Prober {
         self.turn(now, &mut effects);
         match event {
             Event::Tick => self.tick(now, &mut effects),
+            // Pods come and go all the time: that must not drop the probes in flight, or restart the schedule.
+            Event::List(list) if self.list.is_resampled(&list) => self.list = list,
             Event::List(list) => self.switch(list, now),
             Event::Probed { list, target, asked, started, ended, took, opened } => {
                 if self.ends(list, target, asked) {
@@ -404,7 +406,10 @@ impl Prober {
         let (list, tuning, running) = (Arc::clone(&self.list), self.tuning, self.running);
         let target = &list.targets[start.target];
         let probes = self.line(asked).slots[start.target].probes;
-        let Some(ip) = self.names.address(&target.host, probes) else {
+        let sampled = target.sample.get(probes % target.sample.len().max(1)).copied();
+        let Some(to) =
+            sampled.or_else(|| Some(SocketAddr::new(self.names.address(&target.host, probes)?, target.port)))
+        else {
             return Effect::Skipped(asked, Skip::Unresolved);
         };
         let slot = &mut self.line(asked).slots[start.target];
@@ -418,14 +423,7 @@ impl Prober {
         slot.probes += 1;
         let timeout = slot.timeout(&tuning);
         self.running += 1;
-        Effect::Probe {
-            list: self.list_number,
-            target: start.target,
-            asked,
-            to: SocketAddr::new(ip, target.port),
-            timeout,
-            planned: start.planned,
-        }
+        Effect::Probe { list: self.list_number, target: start.target, asked, to, timeout, planned: start.planned }
     }
 
     /// References and names, as many as there is room for.

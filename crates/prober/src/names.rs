@@ -3,7 +3,7 @@
 //! Owns when a name is asked for again, and that a failed or empty answer keeps the last set. At most one look-up
 //! of a name is under way.
 
-use crate::list::List;
+use crate::list::{DISCOVERED_HOST, List};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{Millis, Mono};
@@ -38,7 +38,8 @@ impl Names {
     /// Forgets names that `list` does not hold, and starts to know those that it holds.
     pub(crate) fn follow(&mut self, list: &List, now: Mono) {
         let hosts = list.targets.iter().map(|t| &t.host).chain(list.references.iter().map(|r| &r.host));
-        let wanted: BTreeSet<&String> = hosts.filter(|host| host.parse::<IpAddr>().is_err()).collect();
+        let wanted: BTreeSet<&String> =
+            hosts.filter(|host| host.parse::<IpAddr>().is_err() && *host != DISCOVERED_HOST).collect();
         self.known.retain(|host, _| wanted.contains(host));
         for host in wanted {
             let new = || Known { addresses: Vec::new(), ask_at: now, asked: false };

@@ -15,11 +15,16 @@ record! {
 impl Wire for Report {
     type Msg = w::Report;
     fn to_wire(&self) -> w::Report {
-        let Self { splits, moves, alarms } = self;
-        w::Report { splits: all(splits), moves: all(moves), alarms: all(alarms) }
+        let Self { splits, moves, alarms, pools } = self;
+        w::Report { splits: all(splits), moves: all(moves), alarms: all(alarms), pools: all(pools) }
     }
-    fn from_wire(w::Report { splits, moves, alarms }: w::Report) -> Result<Self, RecordError> {
-        Ok(Self { splits: all_back(splits)?, moves: all_back(moves)?, alarms: all_back(alarms)? })
+    fn from_wire(w::Report { splits, moves, alarms, pools }: w::Report) -> Result<Self, RecordError> {
+        Ok(Self {
+            splits: all_back(splits)?,
+            moves: all_back(moves)?,
+            alarms: all_back(alarms)?,
+            pools: all_back(pools)?,
+        })
     }
 }
 
@@ -139,6 +144,10 @@ impl Wire for Reason {
             Self::Followed { from, to } => {
                 Kind::Followed(w::FollowedTo { from: u32::from(from.0), to: u32::from(to.0) })
             }
+            Self::ReadyPods { region, ready } => {
+                Kind::ReadyPods(w::ReadyPods { region: region.to_wire(), ready: *ready })
+            }
+            Self::PodsHeld => Kind::PodsHeld(w::Nothing {}),
             Self::Assertion { rule } => Kind::Assertion(rule.clone()),
         };
         w::Reason { kind: Some(kind) }
@@ -196,6 +205,10 @@ impl Wire for Reason {
                 from: RegionIx(narrow("reason.followed.from", from)?),
                 to: RegionIx(narrow("reason.followed.to", to)?),
             },
+            Kind::ReadyPods(w::ReadyPods { region, ready }) => {
+                Self::ReadyPods { region: Wire::from_wire(region)?, ready }
+            }
+            Kind::PodsHeld(w::Nothing {}) => Self::PodsHeld,
             Kind::Assertion(rule) => Self::Assertion { rule },
         })
     }
@@ -217,6 +230,13 @@ impl Wire for Alarm {
             Self::ApiTrouble { provider } => Kind::ApiTrouble(u32::from(provider.0)),
             Self::Partition => Kind::Partition(w::Nothing {}),
             Self::Followed { service } => Kind::Followed(service.0),
+            Self::ClusterUnreachable { cluster, api_error } => Kind::ClusterUnreachable(w::ClusterUnreachable {
+                cluster: cluster.to_wire(),
+                api_error: api_error.clone(),
+            }),
+            Self::Workload { pool, problem } => {
+                Kind::Workload(w::WorkloadAlarm { pool: pool.0, problem: Some(problem.to_wire()) })
+            }
             Self::PlanRefused { fault } => Kind::PlanRefused(fault.clone()),
         };
         w::Alarm { kind: Some(kind) }
@@ -237,6 +257,12 @@ impl Wire for Alarm {
             Kind::ApiTrouble(of) => Self::ApiTrouble { provider: ProviderIx(narrow("alarm.api_trouble", of)?) },
             Kind::Partition(w::Nothing {}) => Self::Partition,
             Kind::Followed(service) => Self::Followed { service: ServiceIx(service) },
+            Kind::ClusterUnreachable(w::ClusterUnreachable { cluster, api_error }) => {
+                Self::ClusterUnreachable { cluster: Wire::from_wire(cluster)?, api_error }
+            }
+            Kind::Workload(w::WorkloadAlarm { pool, problem }) => {
+                Self::Workload { pool: Wire::from_wire(pool)?, problem: need("alarm.problem", problem)? }
+            }
             Kind::PlanRefused(fault) => Self::PlanRefused { fault },
         })
     }

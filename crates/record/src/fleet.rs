@@ -1,6 +1,7 @@
 //! The fleet as a record.
 
 use crate::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
+use crate::kubernetes::unless_empty;
 use crate::scalars::{bps, bps_out, jurisdiction, money, money_out, name, region_name, revision};
 use std::collections::BTreeSet;
 use tidegate_domain::{
@@ -31,6 +32,7 @@ impl Wire for Fleet {
             rules,
             apis,
             economics,
+            kubernetes,
         } = self;
         w::Fleet {
             revision: revision.0.to_vec(),
@@ -46,6 +48,7 @@ impl Wire for Fleet {
             rules: Some(rules.to_wire()),
             apis: all(apis),
             economics: economics.to_wire(),
+            kubernetes: unless_empty(kubernetes),
         }
     }
     fn from_wire(msg: w::Fleet) -> Result<Self, RecordError> {
@@ -63,6 +66,7 @@ impl Wire for Fleet {
             rules,
             apis,
             economics,
+            kubernetes,
         } = msg;
         let provider = |text: &String| Ok(Provider { name: name("fleet.providers", text)? });
         Ok(Self {
@@ -79,6 +83,7 @@ impl Wire for Fleet {
             rules: need("fleet.rules", rules)?,
             apis: all_back(apis)?,
             economics: Wire::from_wire(economics)?,
+            kubernetes: Option::from_wire(kubernetes)?.unwrap_or_default(),
         })
     }
 }

@@ -15,6 +15,7 @@ mod explained;
 mod fleet;
 mod input;
 mod journal;
+mod kubernetes;
 mod money;
 mod named;
 mod observed;

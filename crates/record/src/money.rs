@@ -39,6 +39,7 @@ macro_rules! alike {
         }
     )*};
 }
+pub(crate) use alike;
 alike! {
     Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets }
     Pool { region, list_price, spot_share, spare, watts, carbon }
@@ -78,6 +79,7 @@ macro_rules! values {
         }
     )*};
 }
+pub(crate) use values;
 values! {
     bool => bool, |v| *v, Ok(v);
     u32 => u32, |v| *v, Ok(v);

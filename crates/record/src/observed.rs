@@ -1,12 +1,13 @@
 //! What comes in: policy's mask, the view, standing intents.
 
 use crate::codec::{RecordError, Wire, all, all_back, bad, hash, missing, narrow, need, record};
+use crate::kubernetes::unless_empty;
 use crate::scalars::{jurisdiction, kind, kind_out, revision};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     ApiWord, Automation, Cause, ClassIx, Drain, EndpointIx, EndpointTraffic, GroupIx, Intents, LostMember, Mask,
     MilliRps, Millis, Mono, PolicyAnswer, ProviderIx, RegionIx, Restore, RttClass, Scope, ServiceIx, Subject, Switch,
-    TargetState, Traffic, VantageIx, VantageReport, VantageSelf, View, Wall, Weighed,
+    TargetState, Traffic, VantageIx, VantageReport, VantageSelf, View, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -49,8 +50,18 @@ impl Wire for Mask {
 impl Wire for View {
     type Msg = w::View;
     fn to_wire(&self) -> w::View {
-        let Self { reports, measured_demand, traffic, endpoints, lost_members, held_receivers, weighed, intents, wall } =
-            self;
+        let Self {
+            reports,
+            measured_demand,
+            traffic,
+            endpoints,
+            lost_members,
+            held_receivers,
+            weighed,
+            pods,
+            intents,
+            wall,
+        } = self;
         let report = |r: &Option<VantageReport>| w::MaybeReport { report: r.as_ref().map(Wire::to_wire) };
         let demand = |(class, group, load): &(ClassIx, GroupIx, MilliRps)| w::MeasuredDemand {
             class: class.0,
@@ -69,7 +80,8 @@ impl Wire for View {
                 false => lost_members.iter().map(|m| m.since.0).collect(),
             },
             held_receivers: held_receivers.iter().map(|r| u32::from(r.0)).collect(),
-            weighed: (*weighed != Weighed::default()).then(|| weighed.to_wire()),
+            weighed: unless_empty(weighed),
+            pods: unless_empty(pods),
             intents: Some(intents.to_wire()),
             wall: wall.0,
         }
@@ -84,6 +96,7 @@ impl Wire for View {
             mut lost_since,
             held_receivers,
             weighed,
+            pods,
             intents,
             wall,
         } = msg;
@@ -108,6 +121,7 @@ impl Wire for View {
             lost_members: lost_members.into_iter().zip(lost_since).map(lost).collect::<Result<_, RecordError>>()?,
             held_receivers: held_receivers.into_iter().map(held).collect::<Result<_, RecordError>>()?,
             weighed: Option::from_wire(weighed)?.unwrap_or_default(),
+            pods: Option::from_wire(pods)?.unwrap_or_default(),
             intents: need("view.intents", intents)?,
             wall: Wall(wall),
         })

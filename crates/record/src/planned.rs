@@ -21,18 +21,20 @@ record! {
 impl Wire for Plan {
     type Msg = w::Plan;
     fn to_wire(&self) -> w::Plan {
-        let Self { fleet, splits, endpoints_out } = self;
+        let Self { fleet, splits, endpoints_out, replicas } = self;
         w::Plan {
             fleet: fleet.0.to_vec(),
             splits: all(splits),
             endpoints_out: endpoints_out.iter().map(|e| e.0).collect(),
+            replicas: all(replicas),
         }
     }
-    fn from_wire(w::Plan { fleet, splits, endpoints_out }: w::Plan) -> Result<Self, RecordError> {
+    fn from_wire(w::Plan { fleet, splits, endpoints_out, replicas }: w::Plan) -> Result<Self, RecordError> {
         Ok(Self {
             fleet: revision("plan.fleet", &fleet)?,
             splits: all_back(splits)?,
             endpoints_out: endpoints_out.into_iter().map(EndpointIx).collect(),
+            replicas: all_back(replicas)?,
         })
     }
 }
@@ -111,6 +113,7 @@ impl Wire for State {
             unheard,
             received,
             followed,
+            pools,
         } = self;
         let moments = |each: &[Option<Mono>]| each.iter().map(|at| w::MaybeMono { at: at.map(|m| m.0) }).collect();
         let down = |(e, at): &(EndpointIx, Mono)| w::RecentDown { endpoint: e.0, at: at.0 };
@@ -136,6 +139,7 @@ impl Wire for State {
             unheard: all(unheard),
             received: all(received),
             followed: all(followed),
+            pools: all(pools),
         }
     }
     fn from_wire(msg: w::State) -> Result<Self, RecordError> {
@@ -161,6 +165,7 @@ impl Wire for State {
             unheard,
             received,
             followed,
+            pools,
         } = msg;
         let moments = |each: Vec<w::MaybeMono>| each.into_iter().map(|w::MaybeMono { at }| at.map(Mono)).collect();
         let region = |r| Ok::<_, RecordError>(RegionIx(narrow("state.returning", r)?));
@@ -189,6 +194,7 @@ impl Wire for State {
             unheard: all_back(unheard)?,
             received: all_back(received)?,
             followed: all_back(followed)?,
+            pools: all_back(pools)?,
         })
     }
 }

@@ -10,7 +10,7 @@ use tidegate_prober::{Assignment, Event, List, Prober, Tuning, handout};
 pub(crate) fn begun(fleet: &Fleet, vantage: VantageIx, now: Mono) -> Result<Prober> {
     let (regions, apis) = tidegate_kernel::health::duties(fleet, vantage);
     let mine = Assignment { regions, apis };
-    let list = List::try_from(&handout(fleet, &mine, &[]))?;
+    let list = List::try_from(&handout(fleet, &mine, &[], &Default::default()))?;
     let mut prober = Prober::new(Tuning::default());
     // What it wants at once it says again at its first tick.
     let _ = prober.handle(Event::List(Arc::new(list)), now);

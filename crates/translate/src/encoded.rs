@@ -9,7 +9,7 @@ use crate::endpoints::{self, Places};
 use crate::{Answer, Resolved, TranslateError, clusters, listeners, names, routes, serving};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tidegate_domain::{ClassIx, ClassSplit, EndpointIx, Fleet, GroupIx, Plan, Revision, ServiceIx};
+use tidegate_domain::{ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, GroupIx, Plan, Revision, ServiceIx};
 use tidegate_xds::server::{Resource, ResourceError};
 
 /// Everything that the edges of one client group are told, encoded.
@@ -37,6 +37,7 @@ pub enum EncodeError {
 pub struct Encoder {
     kept: Option<Kept>,
     encoded: usize,
+    pub(crate) discovered: Discovered,
 }
 
 /// What was made for one fleet.
@@ -51,6 +52,7 @@ struct Kept {
     assignments: BTreeMap<(ClassIx, GroupIx), (ClassSplit, Arc<Resource>)>,
     out: BTreeSet<EndpointIx>,
     resolved: Resolved,
+    discovered: Discovered,
 }
 
 impl Encoder {
@@ -94,6 +96,7 @@ impl Encoder {
             assignments: BTreeMap::new(),
             out: BTreeSet::new(),
             resolved: Resolved::new(),
+            discovered: Discovered::new(),
         })
     }
 
@@ -109,6 +112,7 @@ impl Encoder {
         let answers: Vec<Vec<Answer>> =
             groups.iter().map(|g| classes.iter().map(|c| serving(fleet, plan, *c, *g)).collect()).collect();
         kept.forget_moved(fleet, plan, resolved);
+        kept.forget_rediscovered(fleet, &self.discovered);
         let mut wanted: BTreeMap<(ClassIx, GroupIx), &ClassSplit> = BTreeMap::new();
         for group in &groups {
             let routed = classes.iter().filter(|c| answers[group.at()][c.at()] == Answer::Routed);
@@ -148,7 +152,7 @@ impl Encoder {
         if services.is_empty() {
             return Ok(());
         }
-        let places = Places::of(fleet, plan, resolved, |service| services.contains(&service))?;
+        let places = Places::of(fleet, plan, resolved, &self.discovered, |service| services.contains(&service))?;
         let missing: Vec<_> = missing().map(|(key, split)| (*key, *split)).collect();
         for ((class, group), split) in missing {
             // Nothing in an assignment says for whom it is.
@@ -169,6 +173,17 @@ impl Encoder {
 }
 
 impl Kept {
+    /// Forgets the assignments of the classes whose pools have other addresses.
+    fn forget_rediscovered(&mut self, fleet: &Fleet, discovered: &Discovered) {
+        let changed = fleet.pools().map(|(pool, _)| pool).filter(|pool| {
+            let key = fleet.pool_key(*pool);
+            discovered.get(&key) != self.discovered.get(&key)
+        });
+        let classes: BTreeSet<ClassIx> = changed.flat_map(|pool| &fleet.placement_of(pool).classes).copied().collect();
+        self.assignments.retain(|(class, _), _| !classes.contains(class));
+        self.discovered.clone_from(discovered);
+    }
+
     /// Forgets the assignments of services of which an endpoint was taken out or put back, or has another address.
     fn forget_moved(&mut self, fleet: &Fleet, plan: &Plan, resolved: &Resolved) {
         let out: BTreeSet<EndpointIx> = plan.endpoints_out.iter().copied().collect();

@@ -26,7 +26,10 @@ use envoy_types::pb::envoy::config::endpoint::v3::{
 use envoy_types::pb::envoy::r#type::v3::{FractionalPercent, fractional_percent::DenominatorType};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use tidegate_domain::{Bps, ClassSplit, EndpointIx, Fleet, Plan, RegionIx, ServiceIx, Serving};
+use std::sync::Arc;
+use tidegate_domain::{
+    Bps, ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, Plan, PoolAddresses, Reach, RegionIx, ServiceIx, Serving,
+};
 use tidegate_proto::metadata;
 
 /// Per cent; see the header.
@@ -37,6 +40,10 @@ const SHED: &str = "shed";
 /// Endpoints that may be listed, by service and region: built once, used by every group.
 pub(crate) struct Places {
     by_place: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>>,
+    /// The discovered pools of each class, and whether each is behind a gateway.
+    pools: BTreeMap<(ClassIx, RegionIx), Vec<(Arc<PoolAddresses>, bool)>>,
+    /// By region: the metadata of its endpoints.
+    metadata: Vec<Option<Metadata>>,
     localities: Vec<Option<Metadata>>,
 }
 
@@ -46,6 +53,7 @@ impl Places {
         fleet: &Fleet,
         plan: &Plan,
         resolved: &Resolved,
+        discovered: &Discovered,
         wanted: impl Fn(ServiceIx) -> bool,
     ) -> Result<Self, TranslateError> {
         let places: Vec<Option<Metadata>> = fleet
@@ -63,7 +71,7 @@ impl Places {
         let out: BTreeSet<EndpointIx> = plan.endpoints_out.iter().copied().collect();
         let mut by_place: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>> = BTreeMap::new();
         for (i, endpoint) in fleet.endpoints.iter().enumerate() {
-            if !wanted(endpoint.service) || out.contains(&EndpointIx::from(i)) {
+            if !wanted(endpoint.service) || endpoint.is_discovered() || out.contains(&EndpointIx::from(i)) {
                 continue;
             }
             let list = by_place.entry((endpoint.service, endpoint.region)).or_default();
@@ -84,7 +92,41 @@ impl Places {
             .iter()
             .map(|r| tidegate([(metadata::JURISDICTION, text(r.jurisdiction.to_string()))]))
             .collect();
-        Ok(Self { by_place, localities })
+        let mut pools: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (pool, _) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some_and(|e| !out.contains(&e))) {
+            let (Some(addresses), cluster) = (discovered.get(&fleet.pool_key(pool)), fleet.cluster_of(pool)) else {
+                continue;
+            };
+            for class in &fleet.placement_of(pool).classes {
+                pools
+                    .entry((*class, cluster.region))
+                    .or_default()
+                    .push((Arc::clone(addresses), cluster.reach != Reach::Pods));
+            }
+        }
+        Ok(Self { by_place, pools, metadata: places, localities })
+    }
+
+    /// The listed and the discovered hosts of a class in a region.
+    fn hosts(&self, fleet: &Fleet, class: ClassIx, region: RegionIx) -> Vec<LbEndpoint> {
+        let mut hosts = self.by_place.get(&(fleet.classes[class.at()].service, region)).cloned().unwrap_or_default();
+        let pools = self.pools.get(&(class, region)).map_or(&[][..], Vec::as_slice);
+        // A gateway counts for the pods behind it. Alone in its region it needs no weight, and pod changes send nothing.
+        let shared = pools.len() > 1 || !hosts.is_empty();
+        for (pool, gateway) in pools {
+            let weight = (shared && *gateway).then(|| (pool.ready / pool.all.len().max(1) as u32).max(1));
+            hosts.extend(pool.all.iter().map(|at| LbEndpoint {
+                // Pods are many, and their locality names the country.
+                metadata: self.metadata[region.at()].as_ref().filter(|_| *gateway).cloned(),
+                load_balancing_weight: weight.and_then(uint),
+                host_identifier: Some(HostIdentifier::Endpoint(Endpoint {
+                    address: address(&at.ip().to_string(), at.port()),
+                    ..Endpoint::default()
+                })),
+                ..LbEndpoint::default()
+            }));
+        }
+        hosts
     }
 }
 
@@ -110,7 +152,9 @@ fn addresses(
 }
 
 pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &Places) -> ClusterLoadAssignment {
-    let service = fleet.classes[split.class.at()].service;
+    let permitted = (0..fleet.regions.len()).map(RegionIx::from).filter(|region| fleet.permits(split.class, *region));
+    let hosts = permitted.map(|region| (region, places.hosts(fleet, split.class, region)));
+    let mut hosts: BTreeMap<RegionIx, Vec<LbEndpoint>> = hosts.filter(|(_, hosts)| !hosts.is_empty()).collect();
     let mut seen = BTreeSet::new();
     let mut priorities: Vec<Vec<(RegionIx, u32)>> = Vec::new();
     let first: Vec<(RegionIx, u32)> = split.weights.iter().map(|w| (w.region, u32::from(w.share.get()))).collect();
@@ -118,8 +162,7 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &Places) -> 
     for ring in std::iter::once(first).chain(rings) {
         let mut kept: Vec<(RegionIx, u32)> = ring
             .into_iter()
-            .filter(|(region, weight)| *weight > 0 && fleet.permits(split.class, *region))
-            .filter(|(region, _)| places.by_place.get(&(service, *region)).is_some_and(|list| !list.is_empty()))
+            .filter(|(region, weight)| *weight > 0 && hosts.contains_key(region))
             .filter(|(region, _)| seen.insert(*region))
             .collect();
         kept.sort_unstable();
@@ -132,18 +175,16 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &Places) -> 
     let last = priorities.len();
     for (priority, ring) in priorities.into_iter().enumerate() {
         for (region, weight) in ring {
-            let hosts = places.by_place.get(&(service, region)).cloned().unwrap_or_default();
+            let hosts = hosts.remove(&region).unwrap_or_default();
             endpoints.push(LocalityLbEndpoints {
                 load_balancing_weight: uint(weight),
                 ..listed(fleet, places, region, priority, hosts)
             });
         }
     }
-    for ((_, region), hosts) in places.by_place.range((service, RegionIx(0))..=(service, RegionIx(u16::MAX))) {
-        if !hosts.is_empty() && fleet.permits(split.class, *region) && seen.insert(*region) {
-            let drain = |h: &LbEndpoint| LbEndpoint { health_status: HealthStatus::Draining as i32, ..h.clone() };
-            endpoints.push(listed(fleet, places, *region, last, hosts.iter().map(drain).collect()));
-        }
+    for (region, mut hosts) in hosts {
+        hosts.iter_mut().for_each(|host| host.health_status = HealthStatus::Draining as i32);
+        endpoints.push(listed(fleet, places, region, last, hosts));
     }
     let policy = Policy {
         drop_overloads: shed(split.serving),

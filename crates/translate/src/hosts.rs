@@ -10,7 +10,7 @@ use tidegate_domain::{Endpoint, Fleet};
 /// Host names among the endpoints, lower case, each with a port to look it up by.
 #[must_use]
 pub fn hosts(fleet: &Fleet) -> BTreeMap<String, u16> {
-    let named = fleet.endpoints.iter().filter(|e| e.host.parse::<IpAddr>().is_err());
+    let named = fleet.endpoints.iter().filter(|e| !e.is_discovered() && e.host.parse::<IpAddr>().is_err());
     named.map(|e| (e.host.to_ascii_lowercase(), e.port)).collect()
 }
 
@@ -25,7 +25,7 @@ fn nowhere<K: Ord>(fleet: &Fleet, resolved: &Resolved, key: impl Fn(&Endpoint) -
     let mut all: BTreeMap<K, (bool, BTreeSet<String>)> = BTreeMap::new();
     for endpoint in &fleet.endpoints {
         let host = endpoint.host.to_ascii_lowercase();
-        let literal = endpoint.host.parse::<IpAddr>().is_ok();
+        let literal = endpoint.is_discovered() || endpoint.host.parse::<IpAddr>().is_ok();
         let there = literal || resolved.get(&host).is_some_and(|found| !found.is_empty());
         let of = all.entry(key(endpoint)).or_default();
         of.0 |= there;

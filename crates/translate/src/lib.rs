@@ -28,7 +28,7 @@ use envoy_types::pb::envoy::config::listener::v3::Listener;
 use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use tidegate_domain::{ClassIx, Fleet, GroupIx, Plan, Serving};
+use tidegate_domain::{ClassIx, Discovered, Fleet, GroupIx, Plan, Serving};
 
 pub use encoded::{EncodeError, EncodedGroup, Encoder};
 pub use routes::Refusal;
@@ -102,7 +102,7 @@ pub fn translate_resolved(
     resolved: &Resolved,
 ) -> Result<Vec<GroupResources>, TranslateError> {
     same_fleet(fleet, plan)?;
-    let places = endpoints::Places::of(fleet, plan, resolved, |_| true)?;
+    let places = endpoints::Places::of(fleet, plan, resolved, &Discovered::new(), |_| true)?;
     let listeners = listeners::all(fleet)?;
     let clusters = clusters::all(fleet);
     let groups = (0..fleet.groups.len()).map(GroupIx::from);

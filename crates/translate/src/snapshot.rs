@@ -4,7 +4,7 @@
 
 use crate::databases::{self, DatabaseRoute};
 use crate::{EncodeError, EncodedGroup, Encoder, Resolved};
-use tidegate_domain::{Fleet, Plan};
+use tidegate_domain::{Discovered, Fleet, Plan};
 use tidegate_xds::server::{Engine, PublishError, ResourceError, Snapshot, SnapshotBuilder, Variant};
 
 /// What one edge tries.
@@ -50,6 +50,14 @@ impl Publisher {
     /// Sets the routes of databases that go out with every plan from now on. True: they have changed, publish again.
     pub fn route(&mut self, routes: Vec<DatabaseRoute>) -> bool {
         std::mem::replace(&mut self.routes, routes) != self.routes
+    }
+
+    /// Sets the addresses of discovered pools for every plan from now on. True: they have changed, publish again.
+    pub fn discover(&mut self, discovered: &Discovered) -> bool {
+        let changed = self.all.discovered != *discovered;
+        self.all.discovered.clone_from(discovered);
+        self.one.discovered.clone_from(discovered);
+        changed
     }
 
     /// Publishes a plan to all groups, and `alone` to its edge. Where that cannot be said to an edge, all others are told theirs

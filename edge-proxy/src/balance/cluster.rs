@@ -32,6 +32,8 @@ pub(crate) struct Place {
     pub(crate) priority: u32,
     pub(crate) weight: u32,
     pub(crate) hosts: Vec<Arc<Host>>,
+    /// By host; empty where all are equal.
+    host_weights: Vec<u32>,
     /// Endpoints that end what they have and are given nothing. They are not among the hosts: no pick can reach them.
     pub(crate) draining: usize,
     pub(crate) load: Arc<PlaceLoad>,
@@ -168,6 +170,7 @@ impl Cluster {
                 priority: of.priority,
                 weight: of.weight,
                 hosts: of.endpoints.iter().map(host).collect(),
+                host_weights: of.host_weights.clone(),
                 draining: of.draining,
                 load: Arc::clone(&load),
                 meters: metrics.place(&spec.class, &of.region),
@@ -312,10 +315,20 @@ impl Cluster {
         host.in_flight() < self.spec.per_host_max
     }
 
-    /// The less loaded of two that fit.
+    /// The less loaded of two that fit; by weight where the hosts have different ones.
     fn within(&self, place: usize, fits: &dyn Fn(&Host) -> bool) -> Option<Arc<Host>> {
         let hosts = &self.places[place].hosts;
         let fits = |h: &Arc<Host>| fits(h) && self.has_room(h);
+        let weighted = || hosts.iter().zip(&self.places[place].host_weights).filter(|(host, _)| fits(host));
+        let total: u64 = weighted().map(|(_, weight)| u64::from(*weight)).sum();
+        if total > 0 {
+            let (drawn, mut sum) = (random_below(total), 0);
+            let found = weighted().find(|(_, weight)| {
+                sum += u64::from(**weight);
+                drawn < sum
+            });
+            return found.or_else(|| weighted().next()).map(|(host, _)| Arc::clone(host));
+        }
         let count = hosts.iter().filter(|h| fits(h)).count();
         let nth = |n: u64| hosts.iter().filter(|h| fits(h)).nth(usize::try_from(n).unwrap_or(0));
         match count {

@@ -26,6 +26,8 @@ pub(crate) struct Locality {
     pub(crate) jurisdiction: String,
     pub(crate) priority: u32,
     pub(crate) weight: u32,
+    /// By endpoint; empty where all are equal.
+    pub(crate) host_weights: Vec<u32>,
     /// Those that may be given requests.
     pub(crate) endpoints: Vec<SocketAddr>,
     /// Those that may not: they only end what they have.
@@ -88,6 +90,7 @@ fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, Refused> {
     let mut provider = String::new();
     let mut jurisdiction = place_jurisdiction.clone();
     let mut draining = 0;
+    let mut host_weights = Vec::new();
     let mut endpoints = Vec::with_capacity(of.lb_endpoints.len());
     for endpoint in &of.lb_endpoints {
         let address = endpoint_address(name, endpoint)?;
@@ -116,12 +119,26 @@ fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, Refused> {
             ));
         }
         endpoints.push(address);
+        host_weights.push(endpoint.load_balancing_weight.as_ref().map_or(1, |w| w.value.max(1)));
     }
     if provider.is_empty() {
         provider = region.split('/').next().unwrap_or_default().to_owned();
     }
+    if host_weights.iter().all(|weight| *weight == host_weights[0]) {
+        host_weights = Vec::new();
+    }
     let weight = of.load_balancing_weight.as_ref().map_or(0, |w| w.value);
-    Ok(Locality { region, zone, provider, jurisdiction, priority: of.priority, weight, endpoints, draining })
+    Ok(Locality {
+        region,
+        zone,
+        provider,
+        jurisdiction,
+        priority: of.priority,
+        weight,
+        endpoints,
+        host_weights,
+        draining,
+    })
 }
 
 fn drains(of: &LbEndpoint) -> bool {

@@ -7,6 +7,7 @@ mod cost;
 mod extract;
 mod front;
 mod history;
+mod kubernetes;
 mod reads;
 mod render;
 mod rollouts;
@@ -68,7 +69,7 @@ pub(crate) type Answered<T> = Result<Json<T>, Refused>;
         reads::verdicts,
         reads::members,
         reads::edges,
-        reads::databases,
+        reads::databases, kubernetes::clusters, kubernetes::workloads,
         reads::splits,
         reads::what_if,
         checks::checks,
@@ -121,6 +122,8 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/edges", get(reads::edges))
         .route("/v1/databases", get(reads::databases))
         .route("/v1/databases/{name}/orders", post(writes::database))
+        .route("/v1/clusters", get(kubernetes::clusters))
+        .route("/v1/workloads", get(kubernetes::workloads))
         .route("/v1/splits", get(reads::splits))
         .route("/v1/plan", get(reads::what_if))
         .route("/v1/checks", get(checks::checks))

@@ -63,7 +63,8 @@ fn serving_capacity(session: &Session<'_>, services: &[bool]) -> Vec<(usize, [u6
     let (fleet, view) = (session.fleet, session.view);
     let width = fleet.regions.len();
     let mut siblings = vec![0_u64; fleet.services.len() * width];
-    let own: Vec<_> = fleet.endpoints.iter().enumerate().filter(|(_, e)| services[e.service.at()]).collect();
+    let counted = |(i, e): &(usize, &Endpoint)| services[e.service.at()] && !session.counts[*i].idle;
+    let own: Vec<_> = fleet.endpoints.iter().enumerate().filter(counted).collect();
     for (_, e) in &own {
         siblings[e.service.at() * width + e.region.at()] += 1;
     }

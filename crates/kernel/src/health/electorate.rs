@@ -224,6 +224,8 @@ impl<'a> Bench<'a> {
 pub(super) struct Count {
     /// Every eligible member sees it well.
     pub(super) all_well: bool,
+    /// It stands for an idle pool, and counts in no verdict.
+    pub(super) idle: bool,
     /// Votes of the members outside the region.
     pub(super) tally: Tally,
     pub(super) outside_region: Finding,
@@ -240,7 +242,7 @@ impl Count {
         tally.add(&members[..foreign], &sees);
         let outside_provider = tally.finding(rule);
         tally.add(&members[foreign..], &sees);
-        Self { all_well: true, tally, outside_region: tally.finding(rule), outside_provider }
+        Self { all_well: true, idle: false, tally, outside_region: tally.finding(rule), outside_provider }
     }
 }
 

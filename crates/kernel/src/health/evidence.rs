@@ -63,7 +63,7 @@ impl Sights {
         let mut bears = vec![false; benches.len()];
         let mut doubtful = bears.clone();
         let mut well = vec![0_u32; benches.len()];
-        for (i, e) in fleet.endpoints.iter().enumerate() {
+        for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| !counts[*i].idle) {
             let r = e.region.at();
             bears[r] = true;
             if counts[i].all_well {

@@ -10,6 +10,7 @@ mod doubt;
 mod electorate;
 mod evidence;
 mod followed;
+mod idle;
 mod memory;
 mod outliers;
 mod partition;
@@ -31,10 +32,12 @@ use evidence::Sights;
 pub(crate) use memory::PRESUMED_WELL;
 pub use memory::REGION_DOWN_PERCENT;
 use memory::Step;
+use std::collections::BTreeSet;
 use stirred::Stirred;
 use tidegate_domain::{
-    Accused, ApiTrouble, Blame, ClassIx, CutOff, EndpointHealth, EndpointIx, Fleet, Followed, Health, Mask, Mono,
-    Outlier, Partition, PathFailure, ProviderIx, RegionIx, ServiceIx, State, SuspectedPath, Unheard, Verdict, View,
+    Accused, ApiTrouble, Backends, Blame, ClassIx, CutOff, EndpointHealth, EndpointIx, Fleet, Followed, Health, Mask,
+    Mono, Outlier, Partition, PathFailure, ProviderIx, RegionIx, ServiceIx, State, SuspectedPath, Unheard, Verdict,
+    View,
 };
 use traffic::EdgeWord;
 pub(crate) use traffic::{ERRORS_MIN, ends as blame_ends};
@@ -81,6 +84,8 @@ pub struct Judgement {
     /// Classes whose every such region is Unknown, none Down, and of which something has been known before: the weights
     /// stay as they do for Unknown, but a person must know. After a start, when nothing is known yet, none.
     pub out_of_sight: Vec<ClassIx>,
+    /// By pool index: it has no ready pod and no traffic.
+    pub idle: Vec<bool>,
     /// The earliest moment, later than now, at which a judgement of the same view could say something else.
     pub wake: Option<Mono>,
 }
@@ -112,9 +117,15 @@ impl Judgement {
             suspected_paths: state.suspected_paths.clone(),
             unheard: state.unheard.clone(),
             followed: state.followed.clone(),
+            idle: state.pools.iter().map(|p| p.idle).collect(),
             ..Self::default()
         }
     }
+    /// The indexes of the endpoints of idle pools.
+    pub(crate) fn idle_endpoints(&self, fleet: &Fleet) -> BTreeSet<usize> {
+        idle::endpoints(fleet, &self.idle).collect()
+    }
+
     /// Whether the endpoint answers and is left out all the same: its siblings answer better.
     pub(crate) fn is_left_alone(&self, endpoint: EndpointIx) -> bool {
         let known = self.outliers.binary_search_by_key(&endpoint, |o| o.endpoint);
@@ -148,7 +159,7 @@ impl Judgement {
                 *provider = (Health::Down, now);
             }
         }
-        (self.all_down, self.out_of_sight) = lost(fleet, &self.endpoints, &self.regions);
+        (self.all_down, self.out_of_sight) = lost(fleet, &self);
         self
     }
 }
@@ -177,6 +188,8 @@ pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: 
     let endpoints = fleet.endpoints.iter().enumerate();
     let mut counts: Vec<Count> =
         endpoints.map(|(i, e)| benches[e.region.at()].count(EndpointIx::from(i), rule)).collect();
+    let idle = idle::pools(fleet, view, before);
+    idle::endpoints(fleet, &idle).for_each(|e| counts[e].idle = true);
     let crowd = Crowd::of(fleet, &roll, &counts, before, now);
     crowd.gate(fleet, &mut counts);
 
@@ -208,7 +221,7 @@ pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: 
         judged = one_look(&Session { before: &memory, ..ask });
         known = (&memory.endpoints, &memory.regions, &memory.providers, &memory.recent_downs);
     }
-    judged.cut_off = cut_off;
+    (judged.cut_off, judged.idle) = (cut_off, idle);
     let sights = Sights::of(fleet, &benches, counts);
     let (paths, suspected, paths_wake) = paths::judge(fleet, &benches, &sights, &crowd, before, (&judged.regions, now));
     let (apis, apis_wake) = api::judge(fleet, view, &roll, before, now);
@@ -219,7 +232,7 @@ pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: 
     let wakes = [stale_at, cut_wake, paths_wake, blame_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
     judged.wake = judged.wake.into_iter().chain(wakes.into_iter().flatten()).min();
     judged.verdicts = evidence::verdicts(fleet, &benches, counts, &sights, &judged);
-    (judged.all_down, judged.out_of_sight) = lost(fleet, &judged.endpoints, &judged.regions);
+    (judged.all_down, judged.out_of_sight) = lost(fleet, &judged);
     judged
 }
 
@@ -229,7 +242,7 @@ const LOOKS_MAX: usize = 7;
 /// From the counted votes and what stood before to what stands; verdicts and all-down are left to the caller.
 fn one_look(session: &Session<'_>) -> Judgement {
     let found = look(session);
-    debug_assert_eq!(found, look(&Session { stirred: &Stirred::all(session.fleet), ..*session }));
+    debug_assert_eq!(found, look(&Session { stirred: &Stirred::all(session.fleet, session.counts), ..*session }));
     found
 }
 
@@ -244,6 +257,8 @@ fn look(session: &Session<'_>) -> Judgement {
 
     let mut endpoints = before.endpoints.clone();
     endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
+    let pools = fleet.kubernetes.pools.iter().filter_map(|pool| pool.endpoint);
+    pools.filter(|e| session.counts[e.at()].idle).for_each(|e| endpoints[e.at()] = EndpointHealth::default());
     session.stirred().for_each(|i| endpoints[i] = session.settle(i, &stands, &doubt));
     let (recent_downs, doubted, doubt_wake) = doubt.remember(session, &asked, &endpoints);
     let regions = session.since(&stands.regions, &before.regions, RegionIx::at);
@@ -270,6 +285,7 @@ fn look(session: &Session<'_>) -> Judgement {
         doubted,
         all_down,
         out_of_sight,
+        idle: Vec::new(),
         wake,
     }
 }
@@ -476,26 +492,28 @@ impl Session<'_> {
 }
 
 /// Classes that have lost every place they may be in: one at least is Down; all are only Unknown, but were known before.
-fn lost(fleet: &Fleet, endpoints: &[EndpointHealth], regions: &[(Health, Mono)]) -> (Vec<ClassIx>, Vec<ClassIx>) {
+pub(crate) fn lost(fleet: &Fleet, judged: &Judgement) -> (Vec<ClassIx>, Vec<ClassIx>) {
+    let Judgement { endpoints, regions, .. } = judged;
     let mut found = (Vec::new(), Vec::new());
     if endpoints.iter().all(|e| !matches!(e.health, Health::Down | Health::Unknown)) {
         return found;
     }
-    // By service and region: how many endpoints, Down, Unknown, judged at any time.
+    // By backend and region: how many endpoints, Down, Unknown, judged at any time.
     let width = fleet.regions.len();
-    let mut counts = vec![[0_u32; 4]; fleet.services.len() * width];
-    for (e, h) in fleet.endpoints.iter().zip(endpoints) {
-        let c = &mut counts[e.service.at() * width + e.region.at()];
+    let (backends, idle) = (Backends::of(fleet), judged.idle_endpoints(fleet));
+    let mut counts = vec![[0_u32; 4]; backends.count() * width];
+    for (i, e, backend) in backends.members(fleet).filter(|(i, ..)| !idle.contains(i)) {
+        let (c, h) = (&mut counts[backend * width + e.region.at()], &endpoints[i]);
         c[0] += 1;
         c[1] += u32::from(h.health == Health::Down);
         c[2] += u32::from(h.health == Health::Unknown);
         c[3] += u32::from(!memory::never_judged(h));
     }
     'classes: for class in (0..fleet.classes.len()).map(ClassIx::from) {
-        let service = fleet.classes[class.at()].service.at();
+        let backend = backends.of_class(class);
         let (mut any_down, mut any_known) = (false, false);
         for r in (0..width).filter(|r| fleet.permits(class, RegionIx::from(*r))) {
-            let [all, down, unknown, known] = counts[service * width + r];
+            let [all, down, unknown, known] = counts[backend * width + r];
             let is_down = regions[r].0 == Health::Down || (all > 0 && down == all);
             if all > 0 && !is_down && regions[r].0 != Health::Unknown && down + unknown < all {
                 continue 'classes;

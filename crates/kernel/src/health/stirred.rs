@@ -18,9 +18,9 @@ pub(super) struct Stirred {
 }
 
 impl Stirred {
-    /// Every endpoint.
-    pub(super) fn all(fleet: &Fleet) -> Self {
-        Self::but(fleet, |_| false)
+    /// Every endpoint that is not idle.
+    pub(super) fn all(fleet: &Fleet, counts: &[Count]) -> Self {
+        Self::but(fleet, counts, |_| false)
     }
 
     /// `counts` and `edges` are by endpoint.
@@ -30,7 +30,7 @@ impl Stirred {
             let was = before.endpoints.get(i).filter(|was| was.health == Health::Healthy && was.well_since.is_none());
             counts[i].all_well && was.is_some_and(|was| Seen::of(fleet, counts[i], edges[i], was, now).step == well)
         };
-        let own = Self::but(fleet, is_calm);
+        let own = Self::but(fleet, counts, is_calm);
         let mut stirred = vec![0; fleet.regions.len()];
         own.endpoints.iter().for_each(|i| stirred[fleet.endpoints[*i].region.at()] += 1);
         // A region that falls takes its calm endpoints along, and may take its provider's.
@@ -41,12 +41,12 @@ impl Stirred {
         if fleet.regions.iter().zip(&own.calm).all(|(region, calm)| calm.all == 0 || !shaken[region.provider.at()]) {
             return own;
         }
-        Self::but(fleet, |i| !shaken[fleet.provider_of(fleet.endpoints[i].region).at()] && is_calm(i))
+        Self::but(fleet, counts, |i| !shaken[fleet.provider_of(fleet.endpoints[i].region).at()] && is_calm(i))
     }
 
-    fn but(fleet: &Fleet, is_calm: impl Fn(usize) -> bool) -> Self {
+    fn but(fleet: &Fleet, counts: &[Count], is_calm: impl Fn(usize) -> bool) -> Self {
         let (mut endpoints, mut calm) = (Vec::new(), vec![Census::default(); fleet.regions.len()]);
-        for (i, e) in fleet.endpoints.iter().enumerate() {
+        for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| !counts[*i].idle) {
             if is_calm(i) {
                 calm[e.region.at()].add(e.service, Health::Healthy);
             } else {

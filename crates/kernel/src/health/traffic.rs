@@ -245,7 +245,7 @@ pub(super) fn judge(
 /// two clouds gone there may be such a quorum outside the provider alone.
 fn is_seen_down(fleet: &Fleet, counts: &[Count], (service, region): (ServiceIx, RegionIx), through: bool) -> bool {
     let all = fleet.endpoints.iter().zip(counts);
-    let mut own = all.filter(|(e, _)| (e.service, e.region) == (service, region)).peekable();
+    let mut own = all.filter(|(e, c)| (e.service, e.region) == (service, region) && !c.idle).peekable();
     own.peek().is_some()
         && own.all(|(_, c)| {
             let found = [c.outside_region, c.outside_provider];

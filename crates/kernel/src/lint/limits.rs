@@ -1,8 +1,8 @@
 //! I8 and the order of shedding: every region's load added up anew.
 
-use super::{Lint, Rule, shed};
+use super::{Lint, Rule, pods, shed};
 use std::collections::BTreeMap;
-use tidegate_domain::{ClassSplit, Health, RegionIx, ServiceIx, Serving};
+use tidegate_domain::{ClassSplit, Health, RegionIx, Serving};
 
 /// Rounding that a shed split may leave unused, in basis points of its demand.
 const SLACK: u128 = 150;
@@ -12,7 +12,7 @@ pub(super) fn check(lint: &mut Lint) {
     let n = f.regions.len();
     let demand = demands(lint);
     let mut load = vec![0_u128; n];
-    let mut own = vec![0_u128; f.services.len() * n];
+    let mut own = vec![0_u128; lint.sites.len()];
     let mut excused = vec![lint.paused; n];
     let mut slack = vec![0_u128; n];
     for (i, s) in lint.plan.splits.iter().enumerate() {
@@ -20,7 +20,7 @@ pub(super) fn check(lint: &mut Lint) {
         for w in &s.weights {
             let here = demand[i] * u128::from(10_000 - shed(s)) * u128::from(w.share.get());
             load[w.region.at()] += here;
-            own[lint.service(s.class).at() * n + w.region.at()] += here;
+            own[lint.backends.of_class(s.class) * n + w.region.at()] += here;
             excused[w.region.at()] |= excuse && here > 0;
             // every shed split leaves up to three basis points of its own demand unused there
             slack[w.region.at()] += if shed(s) > 0 { demand[i] * 30_000 } else { 0 };
@@ -43,6 +43,8 @@ pub(super) fn check(lint: &mut Lint) {
     let mut is_over: Vec<bool> = load.iter().zip(&limit).map(|(load, limit)| load > limit).collect();
     for (at, here) in own.iter().enumerate().filter(|(_, here)| **here > 0) {
         is_over[at % n] |= *here > usable(at / n, at % n) && !keeps(at / n, at % n);
+        is_over[at % n] |=
+            pods::capacity(lint, at / n, (at % n).into(), false).is_some_and(|c| *here > c.max(before[at]));
     }
     let over: Vec<usize> = (0..n).filter(|r| is_over[*r] && !excused[*r]).collect();
     let movable = std::cell::LazyCell::new(|| Movable::of(lint, &demand));
@@ -56,16 +58,18 @@ pub(super) fn check(lint: &mut Lint) {
                 continue;
             }
             for r in (0..n).filter(|r| open(lint, s, RegionIx::from(*r))) {
-                let service = lint.service(s.class).at();
+                let backend = lint.backends.of_class(s.class);
                 let (lower, siblings) = movable.below(lint, s, r);
                 let all_room = limit[r].saturating_sub(load[r]) + lower;
-                let own_room = usable(service, r).saturating_sub(own[service * n + r]) + siblings;
+                let usable = usable(backend, r).min(pods::capacity(lint, backend, r.into(), true).unwrap_or(u128::MAX));
+                let own_room = usable.saturating_sub(own[backend * n + r]) + siblings;
                 if all_room.min(own_room) > demand[i] * 10_000 * SLACK + slack[r] && unpaced {
                     unfair.push((i, r, lower > 0));
                 }
             }
         }
     }
+    pods::check(lint, &own);
     for r in over {
         lint.blame(Rule::Limit, None, Some(RegionIx::from(r)), "carries more than its limit");
     }
@@ -79,11 +83,11 @@ pub(super) fn check(lint: &mut Lint) {
 /// What each service put on each region by the standing plan, at today's demand and with a basis point of rounding.
 fn own_before(lint: &Lint, demand: &[u128]) -> Vec<u128> {
     let n = lint.fleet.regions.len();
-    let mut own = vec![0_u128; lint.fleet.services.len() * n];
+    let mut own = vec![0_u128; lint.sites.len()];
     for (i, s) in lint.plan.splits.iter().enumerate() {
         for w in lint.old(s).into_iter().flat_map(|old| &old.weights).filter(|w| w.region.at() < n) {
             let carried = u128::from(10_000 - lint.old(s).map_or(0, shed));
-            own[lint.service(s.class).at() * n + w.region.at()] +=
+            own[lint.backends.of_class(s.class) * n + w.region.at()] +=
                 demand[i] * (carried * u128::from(w.share.get()) + 10_000);
         }
     }
@@ -122,7 +126,7 @@ fn open(lint: &Lint, s: &ClassSplit, r: RegionIx) -> bool {
 }
 
 /// The load that could be moved or shed, by region, service (none: all) and priority.
-struct Movable(BTreeMap<(usize, Option<ServiceIx>, u8), u128>);
+struct Movable(BTreeMap<(usize, Option<usize>, u8), u128>);
 
 impl Movable {
     fn of(lint: &Lint, demand: &[u128]) -> Self {
@@ -130,7 +134,7 @@ impl Movable {
         let splits = lint.plan.splits.iter().zip(demand);
         for (s, demand) in splits.filter(|(s, _)| !lint.is_held(s.class) && !lint.is_all_down(s.class)) {
             let class = &lint.fleet.classes[s.class.at()];
-            for (w, whose) in s.weights.iter().flat_map(|w| [(w, None), (w, Some(class.service))]) {
+            for (w, whose) in s.weights.iter().flat_map(|w| [(w, None), (w, Some(lint.backends.of_class(s.class)))]) {
                 *sums.entry((w.region.at(), whose, class.priority)).or_default() +=
                     demand * u128::from(10_000 - shed(s)) * u128::from(w.share.get());
             }
@@ -143,6 +147,6 @@ impl Movable {
         let class = &lint.fleet.classes[s.class.at()];
         let Some(next) = class.priority.checked_add(1) else { return (0, 0) };
         let sum = |whose| self.0.range((r, whose, next)..=(r, whose, u8::MAX)).map(|(_, load)| load).sum();
-        (sum(None), sum(Some(class.service)))
+        (sum(None), sum(Some(lint.backends.of_class(s.class))))
     }
 }

@@ -149,13 +149,13 @@ fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
         let site = lint.site(s.class, r);
         site.down == site.total && !lint.is_held(s.class)
     };
-    let service = lint.service(s.class).at();
+    let backend = lint.backends.of_class(s.class);
     lint.is_all_down(s.class)
         || shed(old) + shed(s) > 0
-        || old.weights.iter().any(|w| down(w.region) || lint.is_cut(s, w.region) || over[service * n + w.region.at()])
+        || old.weights.iter().any(|w| down(w.region) || lint.is_cut(s, w.region) || over[backend * n + w.region.at()])
 }
 
-/// By service and region: what stood there is over the region's limit, or over what the service's living endpoints hold.
+/// By backend and region: what stood there is over the region's limit, or over what the service's living endpoints hold.
 fn over_before(lint: &Lint) -> Vec<bool> {
     let f = lint.fleet;
     let n = f.regions.len();
@@ -167,7 +167,7 @@ fn over_before(lint: &Lint) -> Vec<bool> {
         for w in old.weights.iter().filter(|w| w.region.at() < n) {
             let here = demand[i] * u128::from(10_000 - shed(old)) * u128::from(w.share.get());
             load[w.region.at()] += here;
-            own[lint.service(s.class).at() * n + w.region.at()] += here;
+            own[lint.backends.of_class(s.class) * n + w.region.at()] += here;
         }
     }
     let one = |at: usize| {

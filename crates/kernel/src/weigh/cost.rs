@@ -11,7 +11,7 @@ const MONTH: u64 = 730;
 /// Hours for which the snapshot of a move is kept.
 const SNAPSHOT_KEPT: u64 = 24;
 /// Milligrams of a tonne.
-const TONNE: u64 = 1_000_000_000;
+pub(super) const TONNE: u64 = 1_000_000_000;
 
 /// A part of a class, to be priced.
 #[derive(Debug, Clone, Copy)]

@@ -20,13 +20,14 @@ pub(crate) use moves::padded;
 pub use prices::{Price, believe};
 pub use sheet::sheets;
 
+use crate::capacity::Assume;
 use crate::health::{self, Judgement};
 use crate::ledger::{self, Ledger};
 use crate::place::{Case, Ground, Load, Question};
 use feasible::Subject;
 use tidegate_domain::{
-    Books, Bps, Economics, Fleet, GroupIx, Mask, MilliRps, Millis, Mono, Quote, RegionIx, RttClass, Ruling, State,
-    View, Wall, Weight, Workload, apportion,
+    Books, Bps, Economics, Fleet, GroupIx, Mask, MilliRps, Millis, Mono, PicoDollars, Quote, RegionIx, RttClass,
+    Ruling, State, View, Wall, Weight, Workload, apportion,
 };
 
 /// Everything that weighing reads beside its books.
@@ -53,6 +54,8 @@ pub struct Weighing {
     pub rulings: Vec<Ruling>,
     /// For [`tidegate_domain::Weighed::cheapest`].
     pub cheapest: Vec<RegionIx>,
+    /// For [`tidegate_domain::PodView::prices`].
+    pub instance_prices: Vec<(RegionIx, PicoDollars)>,
     /// What a solver should answer before the next one, by [`Problem::of`].
     pub problems: Vec<Problem>,
 }
@@ -84,7 +87,7 @@ impl<'a> Scales<'a> {
         let Scene { fleet, mask, state, view, quotes, now } = *scene;
         let Some(economics) = fleet.economics.as_ref().filter(|_| state.plan.is_some()) else { return T::default() };
         let judged = Judgement::remembered(state);
-        let g = Ground::lay(Question { fleet, mask, state, view, judged: &judged, now });
+        let g = Ground::lay(Question { fleet, mask, state, view, judged: &judged, now, assume: Assume::PodsStarted });
         let (mut prices, mut spare) = (vec![None; g.regions], vec![0; g.regions]);
         for pool in &economics.pools {
             let at = pool.region.at();
@@ -142,7 +145,7 @@ impl<'a> Scales<'a> {
 
 /// Most of its machines have a notice: spot is taken for not to be had there. Single ones go every day.
 fn is_taken_back(g: &Ground, region: RegionIx) -> bool {
-    let places = || (0..g.q.fleet.services.len()).map(|service| g.place_of(service.into(), region));
+    let places = || (0..g.q.fleet.services.len()).map(|service| g.place_of(service, region));
     g.evicting[region.at()] && places().map(|p| 2 * p.evicted).sum::<u32>() > places().map(|p| p.total).sum()
 }
 

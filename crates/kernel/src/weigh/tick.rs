@@ -1,6 +1,7 @@
 //! One weighing: every account is booked, asked what pays, and held to the rules that bind economic moves.
 
 use super::account::Arrival;
+use super::cost::TONNE;
 use super::feasible::{Bar, Feasible, Proposal, Subject};
 use super::forecast::{self, Outlook, SCALE};
 use super::moves::{Moves, gains, one_way, returns, share};
@@ -13,8 +14,8 @@ use crate::place::{Case, Stand};
 use crate::ruled::is_stepping;
 use crate::why::sentence;
 use tidegate_domain::{
-    Account, Basis, Books, Bps, Layout, Millis, MoveKind, PicoDollars, Reason, RegionIx, Ruling, Spent, Stay, Wall,
-    Weight,
+    Account, Basis, Books, Bps, Layout, MilliRps, Millis, MoveKind, PicoDollars, Reason, RegionIx, Ruling, Spent, Stay,
+    Term, Wall, Weight,
 };
 
 /// A ruling outlasts so many ticks: one that is late does not end a ramp.
@@ -59,7 +60,11 @@ pub(super) fn run(scales: &mut Scales, books: &mut Books, proposals: &[Proposal]
     books.spells.resize_with(g.regions, Default::default);
     forecast::learn(books, scales.prices.iter().map(|p| p.as_ref().filter(|p| p.until > wall)), span);
     let subjects: Vec<Subject> = scales.economics.workloads.iter().flat_map(|w| scales.subjects(w)).collect();
-    let said = Weighing { cheapest: cheapest(scales, &subjects), ..Weighing::default() };
+    let said = Weighing {
+        cheapest: cheapest(scales, &subjects),
+        instance_prices: instance_prices(scales),
+        ..Weighing::default()
+    };
     let until = wall + Millis(tick.0.saturating_mul(LASTS));
     let mut tick =
         Tick { now: books.clock, span, length: tick, until, outlooks: forecast::outlooks(books), proposals, said };
@@ -75,6 +80,7 @@ pub(super) fn run(scales: &mut Scales, books: &mut Books, proposals: &[Proposal]
             tick.catch_up(scales, subject, &mut books.accounts[at]);
         places.push(at);
     }
+    book_spare_pods(scales, books, span);
     let mut promised = books.spent.clone();
     for (subject, running) in subjects.iter().filter_map(|s| Some((s, tick.under_way(scales, s)?))) {
         promised[g.service_of(subject.splits[0]).at()].moves +=
@@ -91,6 +97,27 @@ pub(super) fn run(scales: &mut Scales, books: &mut Books, proposals: &[Proposal]
     }
     books.clock.0 += span.0;
     tick.said
+}
+
+/// Books the pods that run without load: standby, and both sides of a move.
+fn book_spare_pods(scales: &Scales, books: &mut Books, span: Millis) {
+    let (fleet, economics) = (scales.g.q.fleet, scales.economics);
+    for (placement, region, spare) in scales.g.spare_pod_loads() {
+        let classes = &fleet.kubernetes.placements[placement.at()].classes;
+        let Some(workload) = classes.iter().find_map(|class| economics.workload(*class)) else { continue };
+        let costing = Costing { fleet, economics, workload, demand: MilliRps(spare), whole: MilliRps(spare) };
+        let hourly = costing.hourly(region, scales.prices[region.at()].as_ref(), None)[Term::Compute];
+        books.spent[fleet.classes[workload.class.at()].service.at()].running += hourly.over(span);
+    }
+}
+
+/// The hourly cost of an instance, carbon included, wherever its figures are fresh.
+fn instance_prices(scales: &Scales) -> Vec<(RegionIx, PicoDollars)> {
+    let priced = scales.prices.iter().enumerate().filter_map(|(region, price)| Some((region, price.as_ref()?)));
+    let fresh = priced.filter(|(_, price)| price.until > scales.g.q.view.wall);
+    fresh
+        .map(|(region, price)| (region.into(), price.now() + scales.economics.carbon_price.part(price.carbon, TONNE)))
+        .collect()
 }
 
 /// The last ruling, where it said go.

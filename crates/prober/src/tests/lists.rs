@@ -155,7 +155,7 @@ fn api(provider: usize, host: &str) -> ProviderApi {
 fn providers_apis_follow_the_endpoints() {
     let fleet = fleet();
     let mine = Assignment { regions: vec![true], apis: vec![false, true] };
-    let list = List::try_from(&handout(&fleet, &mine, &[])).unwrap();
+    let list = List::try_from(&handout(&fleet, &mine, &[], &Default::default())).unwrap();
     assert_eq!(list.targets.len(), fleet.targets());
     let apis: Vec<(&str, &str, bool)> = list.targets[fleet.endpoints.len()..]
         .iter()

@@ -1,0 +1,69 @@
+//! The facts of clusters and placements. They are also what the revision hashes, so every field must appear.
+
+use super::{Keys, keys, listed};
+use tidegate_domain::{Cluster, Fleet, Millis, Placement, Reach, ServicePort, WorkloadRole};
+
+pub(crate) fn facts(fleet: &Fleet) -> Vec<(String, Keys)> {
+    let clusters = fleet.kubernetes.clusters.iter().map(|c| (format!("Cluster {}", c.name), cluster(c, fleet)));
+    let placements = fleet.kubernetes.placements.iter().enumerate();
+    clusters.chain(placements.map(|(i, p)| (format!("Placement {}", p.name), placement(i, p, fleet)))).collect()
+}
+
+fn cluster(cluster: &Cluster, fleet: &Fleet) -> Keys {
+    let Cluster { name: _, region, pods_max, start_rate, reach, node_autoscaling } = cluster;
+    let reach = match reach {
+        Reach::Gateway(None) => "gateway".to_owned(),
+        Reach::Gateway(Some(gateway)) => format!("gateway {}", service(gateway)),
+        Reach::Pods => "pods".to_owned(),
+    };
+    keys([
+        ("region", fleet.regions[region.at()].name.to_string()),
+        ("podsMax", pods_max.to_string()),
+        ("startRate", format!("{start_rate}/s")),
+        ("reach", reach),
+        ("nodeAutoscaling", node_autoscaling.to_string()),
+    ])
+}
+
+fn placement(index: usize, placement: &Placement, fleet: &Fleet) -> Keys {
+    let Placement {
+        name: _,
+        classes,
+        deployment,
+        role,
+        scaled_by,
+        min_replicas,
+        move_within,
+        start_time,
+        ready_timeout,
+        scale_down_after,
+    } = placement;
+    let time = |time: &Millis| format!("{} ms", time.0);
+    let clusters = fleet.pools_of(index.into()).map(|pool| fleet.cluster_of(pool));
+    let clusters = clusters.filter(|cluster| classes.iter().all(|class| fleet.permits(*class, cluster.region)));
+    let mut all = keys([
+        ("classes", listed(classes.iter().map(|class| fleet.class_name(*class)))),
+        ("target.deployment", deployment.to_string()),
+        ("clusters", listed(clusters.map(|cluster| &cluster.name))),
+        ("scaledBy", scaled_by.as_str().to_owned()),
+        ("minReplicas", min_replicas.to_string()),
+        ("moveWithin", move_within.as_ref().map_or("none".to_owned(), time)),
+        ("startTime", time(start_time)),
+        ("readyTimeout", time(ready_timeout)),
+        ("scaleDownAfter", time(scale_down_after)),
+    ]);
+    all.extend(match role {
+        WorkloadRole::Server { service: of, per_pod, standby } => {
+            let per_pod = format!("{}.{:03} rps", per_pod.0 / 1_000, per_pod.0 % 1_000);
+            keys([("target.service", service(of)), ("perPod", per_pod), ("standby", standby.to_string())])
+        }
+        WorkloadRole::Worker { replicas, safe_to_run_twice } => {
+            keys([("replicas", replicas.to_string()), ("safeToRunTwice", safe_to_run_twice.to_string())])
+        }
+    });
+    all
+}
+
+fn service(ServicePort { namespace, name, port }: &ServicePort) -> String {
+    format!("{namespace}/{name}{}{port}", if port.is_empty() { "" } else { ":" })
+}

@@ -1,0 +1,145 @@
+//! Clusters and placements, and the pools and discovered endpoints that follow from them.
+
+mod placement;
+
+use super::economics::Spec;
+use super::{Built, Spot, Table, Tables, name, names, stand_in};
+use crate::fault::Sink;
+use crate::raw::{At, ClusterSpec, Doc, PortText, Raw, ReachSpec};
+use crate::units;
+use placement::Declared;
+use tidegate_domain::{Check, Cluster, Endpoint, Fleet, Name, PlacementIx, PodPool, Reach, ServicePort};
+
+/// Pods per second that kube-controller-manager creates with its default flags.
+const START_RATE: u32 = 20;
+/// The most pods of one cluster or worker.
+const PODS_MAX: u32 = 1_000_000;
+/// The most pairs of a workload and a cluster.
+const POOLS_MAX: usize = 20_000;
+
+pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
+    let clusters: Vec<Option<Cluster>> =
+        raw.clusters.iter().map(|doc| cluster(doc, tables, &built.fleet, sink)).collect();
+    let Some(clusters) = clusters.into_iter().collect::<Option<Vec<Cluster>>>() else {
+        built.doubtful = true;
+        return;
+    };
+    built.fleet.kubernetes.clusters = clusters;
+    let table = Table::new("Cluster", names(&raw.clusters), raw);
+    let declared: Vec<Declared> =
+        raw.placements.iter().filter_map(|doc| placement::read(doc, raw, &table, built, sink)).collect();
+    built.doubtful |= declared.len() < raw.placements.len();
+    if built.doubtful {
+        return;
+    }
+    let workloads = placement::merge(declared, &built.fleet, sink);
+    for (i, workload) in workloads.iter().enumerate() {
+        add_pools(i.into(), workload, &workloads, built);
+        built.fleet.kubernetes.placements.push(workload.placement.clone());
+    }
+    let (targets, pools) = (built.fleet.targets(), built.fleet.kubernetes.pools.len());
+    if let Some(doc) = raw.placements.last().filter(|_| targets > Check::TARGETS_MAX || pools > POOLS_MAX) {
+        let what = format!(
+            "{targets} probe targets and {pools} pairs of a workload and a cluster exceed the limits of {} and {POOLS_MAX}",
+            Check::TARGETS_MAX
+        );
+        sink.error(
+            &doc.src,
+            doc.name.line,
+            "spec.clusters",
+            what,
+            "list fewer clusters per Placement, or split the fleet",
+        );
+    }
+}
+
+fn cluster(doc: &Doc<ClusterSpec>, tables: &Tables, fleet: &Fleet, sink: &mut Sink) -> Option<Cluster> {
+    let (raw, name) = (&doc.spec, name(&doc.name, &doc.src, "name", sink));
+    let region = tables.regions.at(&raw.region, &doc.src, "spec.region", sink);
+    let mut spec = Spec(&doc.src, sink);
+    if region.and_then(|r| fleet.regions.get(r)).is_some_and(|r| r.vantage_only) {
+        spec.error(&raw.region, "region", "this region holds probers only", "remove `vantageOnly` from the Region");
+    }
+    if !(1..=PODS_MAX).contains(&raw.pods_max.value) {
+        spec.error(&raw.pods_max, "podsMax", "is out of range", &format!("write 1 to {PODS_MAX}"));
+    }
+    let gateway = raw.gateway.as_ref().map(|gateway| ServicePort {
+        namespace: object_name(&gateway.value.namespace, "gateway.namespace", &mut spec),
+        name: object_name(&gateway.value.service, "gateway.service", &mut spec),
+        port: port(gateway.value.port.as_ref(), "gateway.port", &mut spec),
+    });
+    let by_pods = raw.reach.as_ref().is_some_and(|reach| reach.value == ReachSpec::Pods);
+    if let Some(gateway) = raw.gateway.as_ref().filter(|_| by_pods) {
+        spec.error(gateway, "gateway", "`reach: pods` uses no gateway", "remove one of the two keys");
+    }
+    Some(Cluster {
+        name,
+        pods_max: raw.pods_max.value,
+        start_rate: spec.maybe(&raw.start_rate, units::start_rate, "startRate").unwrap_or(START_RATE),
+        reach: if by_pods { Reach::Pods } else { Reach::Gateway(gateway) },
+        node_autoscaling: raw.node_autoscaling,
+        region: region?.into(),
+    })
+}
+
+/// The name of a Kubernetes object: a DNS subdomain in lower case (RFC 1123).
+fn object_name(text: &At<String>, key: &str, spec: &mut Spec) -> String {
+    if text.value.len() > 253 || !text.value.split('.').all(is_label) {
+        let what = format!("`{}` is not a Kubernetes name", text.value.escape_debug());
+        spec.error(text, key, &what, "use lower-case letters, digits and `-`, as `kubectl get` prints it");
+    }
+    text.value.clone()
+}
+
+fn is_label(text: &str) -> bool {
+    let allowed = text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
+    allowed && !text.is_empty() && !text.starts_with('-') && !text.ends_with('-')
+}
+
+fn port(text: Option<&At<PortText>>, key: &str, spec: &mut Spec) -> String {
+    let Some(text) = text else { return String::new() };
+    let port = &text.value.0;
+    let numeric = port.bytes().all(|b| b.is_ascii_digit());
+    let valid = if numeric { port.parse::<u16>().is_ok_and(|n| n > 0) } else { port.len() <= 63 && is_label(port) };
+    if !valid {
+        let what = format!("`{}` is not a port", port.escape_debug());
+        spec.error(text, key, &what, "write the name of the Service's port, or its number");
+    }
+    port.clone()
+}
+
+/// Adds a pool for each cluster that runs the workload, and for each forbidden one, where it is only watched.
+fn add_pools(index: PlacementIx, workload: &Declared, all: &[Declared], built: &mut Built) {
+    let (fleet, placement) = (&mut built.fleet, &workload.placement);
+    for (i, cluster) in fleet.kubernetes.clusters.clone().iter().enumerate() {
+        let uses = |other: &Declared| other.placement.deployment == placement.deployment && other.clusters.contains(&i);
+        let forbidden = placement.classes.iter().any(|class| !fleet.permits(*class, cluster.region));
+        let runs = workload.clusters.contains(&i);
+        if !runs && (!forbidden || all.iter().any(uses)) {
+            continue;
+        }
+        let endpoint = (runs && placement.per_pod().is_some()).then(|| fleet.endpoints.len().into());
+        if endpoint.is_some() {
+            let deployment = &placement.deployment;
+            fleet.endpoints.push(Endpoint {
+                name: endpoint_name(&format!("{}.{}.{}", deployment.namespace, deployment.name, cluster.name)),
+                service: fleet.classes[placement.classes[0].at()].service,
+                region: cluster.region,
+                host: String::new(),
+                port: 0,
+            });
+            let (src, line) = (workload.doc.src.clone(), workload.doc.name.line);
+            built.endpoint_at.push(Spot { src, line, key: "spec.target".to_owned(), subs: Vec::new() });
+        }
+        fleet.kubernetes.pools.push(PodPool { placement: index, cluster: i.into(), endpoint });
+    }
+}
+
+/// `text` as a name. One that is too long is cut, and ends in a hash of the whole.
+fn endpoint_name(text: &str) -> Name {
+    Name::new(text).unwrap_or_else(|_| {
+        let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+        let suffix: String = digest.as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+        Name::new(&format!("{}-{suffix}", text.chars().take(54).collect::<String>())).unwrap_or_else(|_| stand_in())
+    })
+}

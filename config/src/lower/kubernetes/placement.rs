@@ -1,0 +1,247 @@
+//! Reads `Placement` documents, and merges those that share a Deployment.
+
+use super::super::economics::Spec;
+use super::super::{Built, Table, name};
+use super::{PODS_MAX, object_name, port};
+use crate::fault::Sink;
+use crate::parse::suggestion;
+use crate::raw::{Doc, PlacementSpec, Raw, ScalerSpec};
+use crate::units;
+use std::collections::BTreeSet;
+use tidegate_domain::{ClassIx, DeploymentName, Fleet, MilliRps, Millis, Placement, Scaler, ServicePort, WorkloadRole};
+
+const START_TIME: Millis = Millis(10_000);
+const READY_TIMEOUT: Millis = Millis(300_000);
+const SCALE_DOWN_AFTER: Millis = Millis(60_000);
+
+/// A placement with the clusters that may run it, by index.
+#[derive(Debug)]
+pub(super) struct Declared<'a> {
+    pub(super) doc: &'a Doc<PlacementSpec>,
+    pub(super) placement: Placement,
+    pub(super) clusters: BTreeSet<usize>,
+}
+
+pub(super) fn read<'a>(
+    doc: &'a Doc<PlacementSpec>,
+    all: &Raw,
+    clusters: &Table,
+    built: &Built,
+    sink: &mut Sink,
+) -> Option<Declared<'a>> {
+    let (raw, fleet) = (&doc.spec, &built.fleet);
+    let is_worker = raw.class.is_some() || (raw.replicas.is_some() && !doc.name.value.contains('/'));
+    if is_worker {
+        name(&doc.name, &doc.src, "name", sink);
+    }
+    let class = class(doc, is_worker, all, fleet, sink);
+    let mut spec = Spec(&doc.src, sink);
+    let role = if is_worker { worker(doc, &mut spec) } else { server(doc, &mut spec) };
+    let scaled_by = raw.scaled_by.as_ref().map_or(Scaler::Nobody, |scaler| match scaler.value {
+        ScalerSpec::Tidegate => Scaler::Tidegate,
+        ScalerSpec::Hpa => Scaler::Hpa,
+        ScalerSpec::Keda => Scaler::Keda,
+        ScalerSpec::Nobody => Scaler::Nobody,
+    });
+    if let Some(scaler) =
+        raw.scaled_by.as_ref().filter(|_| is_worker && matches!(scaled_by, Scaler::Hpa | Scaler::Keda))
+    {
+        let what = "an autoscaler would run more than the worker's `replicas`";
+        spec.error(scaler, "scaledBy", what, "write `tidegate` or `nobody`");
+    }
+    for (key, line) in [("standby", line(&raw.standby)), ("minReplicas", line(&raw.min_replicas))] {
+        if let Some(line) = line.filter(|_| scaled_by == Scaler::Nobody && !is_worker) {
+            let what = "has no effect, because Tidegate only observes this workload";
+            spec.1.warn(&doc.src, line, &format!("spec.{key}"), what, "set `scaledBy`, or remove the key");
+        }
+    }
+    let ready_timeout = spec.maybe(&raw.ready_timeout, units::duration, "readyTimeout").unwrap_or(READY_TIMEOUT);
+    if let Some(timeout) = raw.ready_timeout.as_ref().filter(|_| ready_timeout < Millis(1_000)) {
+        spec.error(timeout, "readyTimeout", "every scale-up would be abandoned", "write 1s or more");
+    }
+    let placement = Placement {
+        name: doc.name.value.clone(),
+        deployment: DeploymentName {
+            namespace: object_name(&raw.target.namespace, "target.namespace", &mut spec),
+            name: object_name(&raw.target.deployment, "target.deployment", &mut spec),
+        },
+        role,
+        scaled_by,
+        min_replicas: raw.min_replicas.as_ref().map_or(0, |min| min.value),
+        move_within: spec.maybe(&raw.move_within, units::duration, "moveWithin"),
+        start_time: spec.maybe(&raw.start_time, units::duration, "startTime").unwrap_or(START_TIME),
+        ready_timeout,
+        scale_down_after: spec
+            .maybe(&raw.scale_down_after, units::duration, "scaleDownAfter")
+            .unwrap_or(SCALE_DOWN_AFTER),
+        classes: vec![class?],
+    };
+    let clusters = permitted_clusters(doc, &placement, clusters, built, sink)?;
+    Some(Declared { doc, placement, clusters })
+}
+
+fn line<T>(key: &Option<crate::raw::At<T>>) -> Option<usize> {
+    key.as_ref().map(|at| at.line)
+}
+
+/// The class that a document's name, or a worker's `class`, refers to.
+fn class(doc: &Doc<PlacementSpec>, is_worker: bool, all: &Raw, fleet: &Fleet, sink: &mut Sink) -> Option<ClassIx> {
+    let (text, key) = match &doc.spec.class {
+        Some(class) => (class, "spec.class"),
+        None if is_worker => {
+            let fix = "name the class whose residency applies, as in `class: payroll/eu`";
+            sink.error(&doc.src, doc.name.line, "spec.class", "missing: a worker needs a class", fix);
+            return None;
+        }
+        None => (&doc.name, "name"),
+    };
+    let known: Vec<String> = (0..fleet.classes.len()).map(|class| fleet.class_name(class.into())).collect();
+    let found = known.iter().position(|name| *name == text.value);
+    if found.is_none() && !all.misses("Service") {
+        let fix = suggestion(&text.value, &known.iter().map(String::as_str).collect::<Vec<_>>());
+        sink.error(&doc.src, text.line, key, format!("there is no class `{}`", text.value), &fix);
+    }
+    found.map(ClassIx::from)
+}
+
+fn server(doc: &Doc<PlacementSpec>, spec: &mut Spec) -> WorkloadRole {
+    let (raw, target) = (&doc.spec, &doc.spec.target);
+    for (key, line) in [("replicas", line(&raw.replicas)), ("safeToRunTwice", line(&raw.safe_to_run_twice))] {
+        if let Some(line) = line {
+            let fix = "remove it: a workload with traffic is sized by `perPod` and `minReplicas`";
+            spec.1.error(&doc.src, line, &format!("spec.{key}"), "applies to workers only", fix);
+        }
+    }
+    let per_pod = spec.maybe(&raw.per_pod, units::load, "perPod");
+    if raw.per_pod.is_none() || per_pod == Some(MilliRps(0)) {
+        let line = line(&raw.per_pod).unwrap_or(doc.name.line);
+        spec.1.error(
+            &doc.src,
+            line,
+            "spec.perPod",
+            "missing or zero",
+            "state the load that one pod can take, as in `20 rps`",
+        );
+    }
+    if target.service.is_none() {
+        spec.error(&target.deployment, "target.service", "missing", "name the Service that selects the pods");
+    }
+    let service = ServicePort {
+        namespace: target.namespace.value.clone(),
+        name: target.service.as_ref().map(|name| object_name(name, "target.service", spec)).unwrap_or_default(),
+        port: port(target.port.as_ref(), "target.port", spec),
+    };
+    let standby = spec.maybe(&raw.standby, units::share, "standby").unwrap_or_default();
+    WorkloadRole::Server { service, per_pod: per_pod.unwrap_or_default(), standby }
+}
+
+fn worker(doc: &Doc<PlacementSpec>, spec: &mut Spec) -> WorkloadRole {
+    let raw = &doc.spec;
+    let unused = [
+        ("perPod", line(&raw.per_pod)),
+        ("standby", line(&raw.standby)),
+        ("minReplicas", line(&raw.min_replicas)),
+        ("target.service", line(&raw.target.service)),
+        ("target.port", line(&raw.target.port)),
+    ];
+    for (key, line) in unused.into_iter().filter_map(|(key, line)| Some((key, line?))) {
+        let what = "does not apply to a worker, which takes no traffic and is sized by `replicas`";
+        spec.1.error(&doc.src, line, &format!("spec.{key}"), what, "remove it");
+    }
+    let replicas = raw.replicas.as_ref().map(|replicas| replicas.value).filter(|replicas| *replicas <= PODS_MAX);
+    if replicas.is_none() {
+        let (line, fix) = (line(&raw.replicas).unwrap_or(doc.name.line), format!("write 0 to {PODS_MAX}"));
+        spec.1.error(&doc.src, line, "spec.replicas", "missing or out of range", &fix);
+    }
+    let safe_to_run_twice = raw.safe_to_run_twice.as_ref().is_some_and(|safe| safe.value);
+    WorkloadRole::Worker { replicas: replicas.unwrap_or(0), safe_to_run_twice }
+}
+
+/// The listed clusters, or all, without those that the class forbids.
+fn permitted_clusters(
+    doc: &Doc<PlacementSpec>,
+    placement: &Placement,
+    table: &Table,
+    built: &Built,
+    sink: &mut Sink,
+) -> Option<BTreeSet<usize>> {
+    let (fleet, class) = (&built.fleet, placement.classes[0]);
+    let clusters = &fleet.kubernetes.clusters;
+    let permits = |i: &usize| built.doubtful || fleet.permits(class, clusters[*i].region);
+    let mut found: BTreeSet<usize> = (0..clusters.len()).filter(permits).collect();
+    if let Some(listed) = &doc.spec.clusters {
+        let indexes: Vec<Option<usize>> =
+            listed.value.iter().map(|name| table.at(name, &doc.src, "spec.clusters", sink)).collect();
+        for (name, _) in listed.value.iter().zip(&indexes).filter(|(_, i)| i.is_some_and(|i| !permits(&i))) {
+            // Only a warning: an error would stand in the way of a narrowing.
+            let what = format!(
+                "{} forbids the country of cluster `{}`, so it gets no pod",
+                fleet.class_name(class),
+                name.value
+            );
+            sink.warn(&doc.src, name.line, "spec.clusters", what, "remove the cluster from the list");
+        }
+        found = &found & &indexes.into_iter().collect::<Option<BTreeSet<usize>>>()?;
+    }
+    if found.is_empty() && !built.doubtful {
+        let what = format!("no cluster is permitted for {}", fleet.class_name(class));
+        sink.warn(&doc.src, doc.name.line, "spec.clusters", what, "declare a Cluster in a permitted country");
+    }
+    for cluster in found.iter().map(|i| &clusters[*i]).filter(|cluster| cluster.pods_max < placement.min_replicas) {
+        let what = format!("is more than `podsMax` of cluster `{}`", cluster.name);
+        let line = line(&doc.spec.min_replicas).unwrap_or(doc.name.line);
+        sink.error(&doc.src, line, "spec.minReplicas", what, "lower it, or raise `podsMax`");
+    }
+    Some(found)
+}
+
+/// Joins the placements that name one Deployment in the same clusters. The same name in other clusters is another workload.
+pub(super) fn merge<'a>(declared: Vec<Declared<'a>>, fleet: &Fleet, sink: &mut Sink) -> Vec<Declared<'a>> {
+    let mut merged: Vec<Declared> = Vec::new();
+    for next in declared {
+        let shares = |first: &&mut Declared| {
+            first.placement.deployment == next.placement.deployment && !first.clusters.is_disjoint(&next.clusters)
+        };
+        let Some(first) = merged.iter_mut().find(shares) else {
+            merged.push(next);
+            continue;
+        };
+        match conflict(first, &next, fleet) {
+            Some((what, fix)) => {
+                let what = format!(
+                    "Deployment {} is shared with `{}`, {what}",
+                    next.placement.deployment, first.placement.name
+                );
+                sink.error(&next.doc.src, next.doc.spec.target.deployment.line, "spec.target.deployment", what, fix);
+            }
+            None => {
+                first.placement.classes.extend(next.placement.classes);
+                first.placement.classes.sort();
+            }
+        }
+    }
+    merged
+}
+
+/// The reason why two placements cannot share their Deployment, and the fix.
+fn conflict(first: &Declared, next: &Declared, fleet: &Fleet) -> Option<(String, &'static str)> {
+    let (a, b) = (&first.placement, &next.placement);
+    let service = |placement: &Placement| fleet.classes[placement.classes[0].at()].service;
+    if a.per_pod().is_none() || b.per_pod().is_none() || service(a) != service(b) {
+        return Some(("but only classes of one service can share pods".to_owned(), "give each its own Deployment"));
+    }
+    for cluster in first.clusters.union(&next.clusters).map(|i| &fleet.kubernetes.clusters[*i]) {
+        if let Some(class) = a.classes.iter().chain(&b.classes).find(|class| !fleet.permits(**class, cluster.region)) {
+            let country = fleet.regions[cluster.region.at()].jurisdiction;
+            let what =
+                format!("and may run in `{}` ({country}), which {} forbids", cluster.name, fleet.class_name(*class));
+            return Some((
+                what,
+                "give each class its own Deployment, or list in `clusters` only those that all permit",
+            ));
+        }
+    }
+    let same = first.clusters == next.clusters
+        && *a == Placement { name: a.name.clone(), classes: a.classes.clone(), ..b.clone() };
+    (!same).then(|| ("which has other settings".to_owned(), "give both Placements the same `spec`"))
+}

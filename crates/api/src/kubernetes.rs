@@ -1,0 +1,185 @@
+//! Clusters, workloads and the pods that a loss would have to start.
+
+use serde::{Deserialize, Serialize};
+use tidegate_domain::{Fleet, Millis, PodStart};
+use utoipa::ToSchema;
+
+/// `GET /v1/clusters`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Clusters {
+    /// `tidegate/v1`.
+    pub api_version: String,
+    /// By name.
+    pub clusters: Vec<ClusterLine>,
+}
+
+/// One Kubernetes cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClusterLine {
+    /// Its name.
+    pub name: String,
+    /// `provider/region`.
+    pub region: String,
+    /// Its country.
+    pub jurisdiction: String,
+    /// `gateway` or `pods`.
+    pub reach: String,
+    /// `ok`, `api_unreachable` or `agent_unreachable`.
+    pub state: String,
+    /// The time since its API last answered, or since this server began to wait for it.
+    pub api_age_ms: u64,
+    /// The agent's explanation why the API does not answer; empty if it does.
+    pub api_error: String,
+    /// Empty if no agent has connected.
+    pub agent_version: String,
+    /// The configured limit.
+    pub pods_max: u32,
+    /// The replicas that Tidegate wants there.
+    pub wanted: u32,
+    /// Ready pods of the configured workloads, as last reported.
+    pub ready: u32,
+    /// Absent while the agent cannot list nodes and pods.
+    pub free: Option<FreeCapacity>,
+}
+
+/// Unrequested capacity of the ready, schedulable nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FreeCapacity {
+    /// The number of such nodes.
+    pub nodes: u32,
+    /// Pod slots.
+    pub pods: u32,
+    /// Thousandths of a core.
+    pub cpu_millis: u64,
+    /// Bytes.
+    pub memory_bytes: u64,
+}
+
+/// `GET /v1/workloads`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Workloads {
+    /// `tidegate/v1`.
+    pub api_version: String,
+    /// By name.
+    pub workloads: Vec<WorkloadLine>,
+}
+
+/// One Deployment across clusters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WorkloadLine {
+    /// The name of its Placement.
+    pub name: String,
+    /// The classes whose residency binds it.
+    pub classes: Vec<String>,
+    /// The Deployment's namespace.
+    pub namespace: String,
+    /// The Deployment's name.
+    pub deployment: String,
+    /// `tidegate`, `hpa`, `keda` or `nobody`.
+    pub scaled_by: String,
+    /// How it is sized, as text.
+    pub sizing: String,
+    /// What moves of its traffic wait for, as text.
+    pub waits: Vec<String>,
+    /// The clusters that may run it, and the forbidden ones that are watched.
+    pub clusters: Vec<PodPoolLine>,
+}
+
+/// One workload in one cluster. Observed counts are the last reported ones.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PodPoolLine {
+    /// The cluster.
+    pub cluster: String,
+    /// `provider/region`.
+    pub region: String,
+    /// Residency permits the workload there.
+    pub permitted: bool,
+    /// The replicas, or the autoscaler's floor, that Tidegate wants; null if it leaves them alone.
+    pub wanted: Option<u32>,
+    /// The Deployment's `spec.replicas`.
+    pub replicas: u32,
+    /// Ready pods.
+    pub ready: u32,
+    /// Pods that fit on no node.
+    pub unschedulable: u32,
+    /// Pods that are shutting down.
+    pub terminating: u32,
+    /// Known addresses of its pods or gateway.
+    pub addresses: u32,
+    /// Pods needed for its present traffic, or a worker's share of its replicas.
+    pub serving: u32,
+    /// Further pods needed for traffic that is about to arrive.
+    pub incoming: u32,
+    /// Further pods needed as standby.
+    pub standby: u32,
+    /// `steady`, `starting`, `stalled`, `observed`, `pinned`, `blocked`, `unreachable`, `down`, `forbidden`,
+    /// `awaiting_move`, `awaiting_demand`, `awaiting_drain`, `awaiting_budget`, `paused` or `scaling_down`.
+    pub state: String,
+    /// The state, explained.
+    pub reason: String,
+    /// What is wrong, each with its fix.
+    pub problems: Vec<ProblemLine>,
+}
+
+/// One problem of a workload in a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProblemLine {
+    /// `missing`, `permission`, `quota`, `unschedulable`, `not_starting`, `conflict`, `write_refused`, `stalled`,
+    /// `none_ready`, `forbidden`, `unplaced`, or `warning`, which raises no alarm.
+    pub kind: String,
+    /// Names the object and the fix.
+    pub message: String,
+}
+
+/// The pods that one workload would have to start in one cluster after a loss.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PodStartLine {
+    /// The workload.
+    pub workload: String,
+    /// The cluster.
+    pub cluster: String,
+    /// Pods that are ready there already.
+    pub ready: u32,
+    /// Pods that must start.
+    pub pods: u32,
+    /// An estimate from the declared start rate and start time, detection included.
+    pub takes_ms: u64,
+    /// The workload's `moveWithin`.
+    pub move_within_ms: Option<u64>,
+    /// False if the estimate exceeds `moveWithin`.
+    pub fits: bool,
+}
+
+impl PodStartLine {
+    /// The lines of `starts`.
+    #[must_use]
+    pub fn all(fleet: &Fleet, starts: &[PodStart]) -> Vec<Self> {
+        let line = |start: &PodStart| {
+            let placement = fleet.placement_of(start.pool);
+            Self {
+                workload: placement.name.clone(),
+                cluster: fleet.cluster_of(start.pool).name.to_string(),
+                ready: start.ready,
+                pods: start.pods,
+                takes_ms: start.takes.0,
+                move_within_ms: placement.move_within.map(|limit| limit.0),
+                fits: placement.move_within.is_none_or(|limit| start.takes <= limit),
+            }
+        };
+        starts.iter().map(line).collect()
+    }
+}
+
+impl std::fmt::Display for PodStartLine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { workload, cluster, ready, pods, .. } = self;
+        let noun = if *pods == 1 { "pod" } else { "pods" };
+        write!(
+            f,
+            "{workload} must start {pods} {noun} in {cluster} ({ready} ready there), about {}",
+            Millis(self.takes_ms)
+        )?;
+        let Some(limit) = self.move_within_ms else { return Ok(()) };
+        write!(f, ": {} moveWithin ({})", if self.fits { "fits" } else { "exceeds" }, Millis(limit))
+    }
+}

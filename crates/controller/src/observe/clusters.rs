@@ -1,0 +1,93 @@
+//! The last report of each cluster agent, by name, so that it outlives configuration changes.
+
+use std::collections::BTreeMap;
+use tidegate_domain::{ClusterObservation, DeploymentName, Fleet, Millis, Mono, Name, PodView, PoolObservation};
+
+const FRESH: Millis = ClusterObservation::FRESH;
+/// The first plan of an empty store waits at most this long for the agents, so that it does not favour the fastest.
+const FIRST_PLAN_WAIT: Millis = Millis(10_000);
+
+/// One report of a cluster agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterUpdate {
+    /// The cluster.
+    pub cluster: Name,
+    /// The first report of a stream: what earlier streams reported is no longer current.
+    pub first: bool,
+    /// The time since its API last answered; none if it never has, or if this update was read from the store.
+    pub api_age: Option<Millis>,
+    /// The reason why its API does not answer.
+    pub api_error: String,
+    /// The workloads that changed.
+    pub pools: Vec<(DeploymentName, PoolObservation)>,
+}
+
+#[derive(Debug, Default)]
+struct ClusterState {
+    reported: Option<Mono>,
+    answered: Option<Mono>,
+    api_error: String,
+    pools: BTreeMap<DeploymentName, PoolObservation>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Clusters {
+    by_name: BTreeMap<Name, ClusterState>,
+    /// When each configured cluster was first expected to report.
+    expected: BTreeMap<Name, Mono>,
+}
+
+impl Clusters {
+    pub(crate) fn update(&mut self, update: ClusterUpdate, now: Mono) {
+        let state = self.by_name.entry(update.cluster).or_default();
+        if update.first {
+            state.pools.values_mut().for_each(|pool| pool.fresh = false);
+        }
+        let answered = update.api_age.map(|age| Mono(now.0.saturating_sub(age.0.saturating_mul(1_000_000))));
+        if answered.is_some() || !update.api_error.is_empty() {
+            (state.reported, state.answered, state.api_error) =
+                (Some(now), answered.or(state.answered), update.api_error);
+        }
+        state.pools.extend(update.pools);
+    }
+
+    /// Starts the wait for new clusters, and forgets those that are no longer configured.
+    pub(crate) fn expect(&mut self, fleet: &Fleet, now: Mono) {
+        let since = |name: &Name| self.expected.get(name).copied().unwrap_or(now);
+        self.expected = fleet.kubernetes.clusters.iter().map(|c| (c.name.clone(), since(&c.name))).collect();
+        self.by_name.retain(|name, _| self.expected.contains_key(name));
+    }
+
+    /// The clusters and pools of the view, by the indexes of `fleet`.
+    pub(crate) fn view(&self, fleet: &Fleet, now: Mono) -> PodView {
+        let observe = |name: &Name| {
+            let state = self.by_name.get(name);
+            let since = state.and_then(|s| s.answered).or(self.expected.get(name).copied()).unwrap_or(now);
+            let connected = state.filter(|s| s.reported.is_some_and(|at| now.since(at) < FRESH));
+            ClusterObservation {
+                age: now.since(since),
+                api_error: connected.map(|s| s.api_error.clone()).unwrap_or_default(),
+            }
+        };
+        let pool = |(pool, _)| {
+            let Some(state) = self.by_name.get(&fleet.cluster_of(pool).name) else { return PoolObservation::default() };
+            let observed = state.pools.get(&fleet.placement_of(pool).deployment).cloned().unwrap_or_default();
+            PoolObservation {
+                fresh: observed.fresh && state.answered.is_some_and(|at| now.since(at) < FRESH),
+                ..observed
+            }
+        };
+        let clusters = fleet.kubernetes.clusters.iter().map(|cluster| observe(&cluster.name)).collect();
+        PodView { clusters, pools: fleet.pools().map(pool).collect(), ..PodView::default() }
+    }
+
+    /// Whether a first plan should still wait for a report.
+    pub(crate) fn are_awaited(&self, fleet: &Fleet, now: Mono) -> bool {
+        let waiting = self.expected.values().any(|since| now.since(*since) < FIRST_PLAN_WAIT);
+        waiting
+            && fleet
+                .pools()
+                .zip(self.view(fleet, now).pools)
+                .any(|((_, pool), seen)| pool.endpoint.is_some() && !seen.fresh)
+    }
+}

@@ -1,0 +1,132 @@
+//! The discovered addresses of one pool: those to publish, and a sample of them to probe.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tidegate_domain::{Millis, Mono, PoolAddresses};
+
+/// Probes rotate over at most this many addresses of a pool.
+const SAMPLE_MAX: usize = 32;
+/// When no pod is ready any more, the largest set of this period is published.
+const FALLBACK_PERIOD: Millis = Millis(60_000);
+
+/// The addresses that an agent reports for one pool.
+///
+/// The published set never becomes empty. Kubernetes reports no ready pod when it loses contact with its nodes, though
+/// the pods still serve; the last addresses then stay, and probes decide.
+#[derive(Debug, Default)]
+pub struct AddressSet {
+    reported: BTreeSet<SocketAddr>,
+    published: Arc<PoolAddresses>,
+    fallback: Option<(Arc<PoolAddresses>, Mono)>,
+}
+
+/// A change of the reported addresses.
+#[derive(Debug, Clone, Default)]
+pub struct AddressChange {
+    /// `added` replaces all earlier addresses.
+    pub reset: bool,
+    /// New addresses.
+    pub added: Vec<SocketAddr>,
+    /// Addresses that are gone.
+    pub removed: Vec<SocketAddr>,
+    /// The pool's ready pods.
+    pub ready: u32,
+}
+
+impl AddressSet {
+    /// Applies a change. Returns whether the published addresses changed.
+    pub fn apply(&mut self, change: AddressChange, now: Mono) -> bool {
+        if change.reset {
+            self.reported.clear();
+        }
+        let touched = change.reset || !change.added.is_empty() || !change.removed.is_empty();
+        change.removed.iter().for_each(|address| _ = self.reported.remove(address));
+        self.reported.extend(change.added);
+        if !touched && change.ready == self.published.ready {
+            return false;
+        }
+        let before = Arc::clone(&self.published);
+        let larger =
+            |(set, at): &(Arc<PoolAddresses>, Mono)| set.ready > before.ready && now.since(*at) < FALLBACK_PERIOD;
+        let kept = self.fallback.take().filter(larger).unwrap_or((Arc::clone(&before), now));
+        let fallback = Arc::clone(&self.fallback.insert(kept).0);
+        self.published = if self.reported.is_empty() || (change.ready == 0 && fallback.all.iter().eq(&self.reported)) {
+            fallback
+        } else {
+            let all: Vec<SocketAddr> = self.reported.iter().copied().collect();
+            Arc::new(PoolAddresses { sample: sample(&all), all, ready: change.ready })
+        };
+        self.published != before
+    }
+
+    /// The number of reported addresses.
+    #[must_use]
+    pub fn reported(&self) -> usize {
+        self.reported.len()
+    }
+
+    /// The addresses to publish; empty only if none was ever reported.
+    #[must_use]
+    pub fn published(&self) -> &Arc<PoolAddresses> {
+        &self.published
+    }
+}
+
+/// The addresses with the lowest hashes: spread over the pool, and stable while other pods come and go.
+fn sample(all: &[SocketAddr]) -> Vec<SocketAddr> {
+    let rank = |address: &SocketAddr| {
+        let mut hasher = DefaultHasher::new();
+        address.hash(&mut hasher);
+        (hasher.finish(), *address)
+    };
+    let mut ranked: Vec<(u64, SocketAddr)> = all.iter().map(rank).collect();
+    if ranked.len() > SAMPLE_MAX {
+        ranked.select_nth_unstable(SAMPLE_MAX);
+        ranked.truncate(SAMPLE_MAX);
+    }
+    ranked.sort_unstable();
+    ranked.into_iter().map(|(_, address)| address).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pods(range: std::ops::Range<u16>) -> Vec<SocketAddr> {
+        range.map(|port| SocketAddr::from(([10, 0, 0, 1], port))).collect()
+    }
+
+    fn with(count: u16) -> AddressSet {
+        let mut set = AddressSet::default();
+        set.apply(
+            AddressChange { reset: true, added: pods(0..count), ready: count.into(), ..Default::default() },
+            Mono(0),
+        );
+        set
+    }
+
+    #[test]
+    fn all_addresses_return_when_readiness_falls_to_zero_in_steps() {
+        let mut set = with(10);
+        let at = |seconds: u64| Mono(0) + Millis(3_600_000 + seconds * 1_000);
+        assert!(set.apply(AddressChange { removed: pods(0..9), ready: 1, ..Default::default() }, at(0)));
+        assert_eq!(set.published().all, pods(9..10));
+        set.apply(AddressChange { removed: pods(9..10), ready: 0, ..Default::default() }, at(5));
+        assert_eq!(set.published().all, pods(0..10));
+        assert!(!set.apply(AddressChange::default(), at(600)), "the fallback stays while nothing is ready");
+        set.apply(AddressChange { added: pods(20..21), ready: 1, ..Default::default() }, at(601));
+        assert_eq!(set.published().all, pods(20..21));
+    }
+
+    #[test]
+    fn sample_is_bounded_and_unchanged_when_other_pods_leave() {
+        let mut set = with(5_000);
+        let before = set.published().sample.clone();
+        assert_eq!(before.len(), SAMPLE_MAX);
+        let removed: Vec<SocketAddr> = pods(0..2_000).into_iter().filter(|pod| !before.contains(pod)).collect();
+        set.apply(AddressChange { removed, ready: 3_000, ..Default::default() }, Mono(1));
+        assert_eq!(set.published().sample, before);
+    }
+}

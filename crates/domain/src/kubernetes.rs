@@ -1,0 +1,287 @@
+//! Kubernetes clusters and the workloads placed on them, as configured.
+
+use crate::fleet::{Endpoint, Fleet};
+use crate::ids::{ClassIx, ClusterIx, EndpointIx, Name, PlacementIx, PoolIx, RegionIx, ServiceIx};
+use crate::time::Millis;
+use crate::units::{Bps, MilliRps};
+use std::fmt;
+
+/// The Kubernetes part of a fleet. Empty for a fleet of listed endpoints.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Kubernetes {
+    /// By name.
+    pub clusters: Vec<Cluster>,
+    /// By name.
+    pub placements: Vec<Placement>,
+    /// By placement, then cluster.
+    pub pools: Vec<PodPool>,
+}
+
+/// A cluster with a `cluster-agent`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cluster {
+    /// Also the name in the agent's certificate.
+    pub name: Name,
+    /// Its region, which determines its country.
+    pub region: RegionIx,
+    /// The most pods of all placements together.
+    pub pods_max: u32,
+    /// Pods that it starts per second; above zero.
+    pub start_rate: u32,
+    /// How proxies reach its pods.
+    pub reach: Reach,
+    /// Pods may be requested beyond the present nodes.
+    pub node_autoscaling: bool,
+}
+
+/// How proxies reach the pods of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reach {
+    /// Through the load balancer of this Service, or else of each workload's own.
+    Gateway(Option<ServicePort>),
+    /// At the pods' own addresses.
+    Pods,
+}
+
+/// A port of a Kubernetes Service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServicePort {
+    /// Namespace of the Service.
+    pub namespace: String,
+    /// Name of the Service.
+    pub name: String,
+    /// Name or number of the port. Empty: its only port.
+    pub port: String,
+}
+
+/// Identifies a Deployment within a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct DeploymentName {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+}
+impl fmt::Display for DeploymentName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+/// A workload: one Deployment, present in several clusters, and the rules for sizing it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Placement {
+    /// The name of its first class (`payroll/eu`), or a worker's own name.
+    pub name: String,
+    /// The classes whose residency binds it, all of one service. Sorted, never empty.
+    pub classes: Vec<ClassIx>,
+    /// The Deployment.
+    pub deployment: DeploymentName,
+    /// Whether it serves traffic.
+    pub role: WorkloadRole,
+    /// The owner of the replica count.
+    pub scaled_by: Scaler,
+    /// The least replicas in each permitted cluster.
+    pub min_replicas: u32,
+    /// The time within which the loss of a provider or region must be made up for.
+    pub move_within: Option<Millis>,
+    /// The time from the creation of a pod until it is ready. Used in estimates only.
+    pub start_time: Millis,
+    /// A scale-up is abandoned when no further pod becomes ready for this long.
+    pub ready_timeout: Millis,
+    /// A surplus must last this long before the first step down.
+    pub scale_down_after: Millis,
+}
+
+/// What determines the size of a workload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WorkloadRole {
+    /// Serves the requests of its classes.
+    Server {
+        /// The Kubernetes Service that selects its pods.
+        service: ServicePort,
+        /// The load that one pod may be given; above zero.
+        per_pod: MilliRps,
+        /// The share of the largest loss for which pods are kept running elsewhere.
+        standby: Bps,
+    },
+    /// Takes no traffic.
+    Worker {
+        /// Replicas in all clusters together.
+        replicas: u32,
+        /// More than `replicas` may run at once, so replacements start before the originals are known to have stopped.
+        safe_to_run_twice: bool,
+    },
+}
+
+impl Placement {
+    /// The load that one pod may be given; none for a worker.
+    #[must_use]
+    pub fn per_pod(&self) -> Option<MilliRps> {
+        match self.role {
+            WorkloadRole::Server { per_pod, .. } => Some(per_pod),
+            WorkloadRole::Worker { .. } => None,
+        }
+    }
+}
+
+/// The owner of a Deployment's replica count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Scaler {
+    /// Tidegate only observes.
+    #[default]
+    Nobody,
+    /// Tidegate sets `replicas`.
+    Tidegate,
+    /// Tidegate sets the floor of a HorizontalPodAutoscaler.
+    Hpa,
+    /// Tidegate sets the floor of a KEDA ScaledObject.
+    Keda,
+}
+impl Scaler {
+    /// Every scaler, in the order of their numbers in records.
+    pub const ALL: [Self; 4] = [Self::Nobody, Self::Tidegate, Self::Hpa, Self::Keda];
+
+    /// The value of `scaledBy`.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Nobody => "nobody",
+            Self::Tidegate => "tidegate",
+            Self::Hpa => "hpa",
+            Self::Keda => "keda",
+        }
+    }
+}
+
+/// The pods of one workload in one cluster. Forbidden clusters have a pool too, so that stray pods are noticed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PodPool {
+    /// The workload.
+    pub placement: PlacementIx,
+    /// The cluster.
+    pub cluster: ClusterIx,
+    /// The endpoint that stands for these pods in probes and verdicts. It has no host: its addresses are discovered.
+    /// None for a worker, and where the configuration forbids the cluster.
+    pub endpoint: Option<EndpointIx>,
+}
+
+/// Identifies a pool across fleet revisions: the cluster's name and the Deployment.
+pub type PoolKey = (Name, DeploymentName);
+
+impl Endpoint {
+    /// Whether it stands for a [`PodPool`].
+    #[must_use]
+    pub fn is_discovered(&self) -> bool {
+        self.host.is_empty()
+    }
+}
+
+impl Fleet {
+    /// Every pool with its index.
+    pub fn pools(&self) -> impl Iterator<Item = (PoolIx, &PodPool)> {
+        self.kubernetes.pools.iter().enumerate().map(|(i, pool)| (i.into(), pool))
+    }
+    /// The pools of one workload.
+    pub fn pools_of(&self, placement: PlacementIx) -> impl Iterator<Item = PoolIx> + Clone + use<> {
+        let pools = &self.kubernetes.pools;
+        (pools.partition_point(|p| p.placement < placement)..pools.partition_point(|p| p.placement <= placement))
+            .map(PoolIx::from)
+    }
+    /// The workload of a pool.
+    #[must_use]
+    pub fn placement_of(&self, pool: PoolIx) -> &Placement {
+        &self.kubernetes.placements[self.kubernetes.pools[pool.at()].placement.at()]
+    }
+    /// The cluster of a pool.
+    #[must_use]
+    pub fn cluster_of(&self, pool: PoolIx) -> &Cluster {
+        &self.kubernetes.clusters[self.kubernetes.pools[pool.at()].cluster.at()]
+    }
+    /// The identity of a pool across revisions.
+    #[must_use]
+    pub fn pool_key(&self, pool: PoolIx) -> PoolKey {
+        (self.cluster_of(pool).name.clone(), self.placement_of(pool).deployment.clone())
+    }
+    /// `payroll/eu in gcp-nl-1`.
+    #[must_use]
+    pub fn pool_name(&self, pool: PoolIx) -> String {
+        format!("{} in {}", self.placement_of(pool).name, self.cluster_of(pool).name)
+    }
+    /// The priority of a workload: that of its most important class.
+    #[must_use]
+    pub fn workload_priority(&self, placement: &Placement) -> u8 {
+        placement.classes.iter().map(|c| self.classes[c.at()].priority).min().unwrap_or(u8::MAX)
+    }
+}
+
+/// Groups endpoints by the classes that they serve.
+///
+/// Backend `i` below the number of services is the listed endpoints of service `i`. One backend per placement follows:
+/// its pools, and the listed endpoints of its service. A class uses its placement's backend, or else its service's.
+#[derive(Debug, Clone)]
+pub struct Backends {
+    services: usize,
+    /// By placement.
+    service_of: Vec<ServiceIx>,
+    /// By class.
+    of_class: Vec<usize>,
+    /// Endpoints of the placements' backends, as (endpoint, backend), sorted.
+    placed: Vec<(usize, usize)>,
+}
+
+impl Backends {
+    /// The backends of `fleet`.
+    #[must_use]
+    pub fn of(fleet: &Fleet) -> Self {
+        let services = fleet.services.len();
+        let mut of_class: Vec<usize> = fleet.classes.iter().map(|c| c.service.at()).collect();
+        let (mut service_of, mut placed) = (Vec::new(), Vec::new());
+        for (i, placement) in fleet.kubernetes.placements.iter().enumerate() {
+            let service = fleet.classes[placement.classes[0].at()].service;
+            service_of.push(service);
+            if placement.per_pod().is_none() {
+                continue;
+            }
+            placement.classes.iter().for_each(|c| of_class[c.at()] = services + i);
+            let listed = fleet.endpoints.iter().enumerate().filter(|(_, e)| e.service == service && !e.is_discovered());
+            let pools = fleet.pools_of(i.into()).filter_map(|p| fleet.kubernetes.pools[p.at()].endpoint);
+            placed.extend(listed.map(|(e, _)| e).chain(pools.map(EndpointIx::at)).map(|e| (e, services + i)));
+        }
+        placed.sort_unstable();
+        Self { services, service_of, of_class, placed }
+    }
+    /// The number of backends.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.services + self.service_of.len()
+    }
+    /// The backend that serves `class`.
+    #[must_use]
+    #[inline]
+    pub fn of_class(&self, class: ClassIx) -> usize {
+        self.of_class[class.at()]
+    }
+    /// The backend of a placement.
+    #[must_use]
+    pub fn of_placement(&self, placement: PlacementIx) -> usize {
+        self.services + placement.at()
+    }
+    /// The placement of a backend; none for a service's own.
+    #[must_use]
+    #[inline]
+    pub fn placement(&self, backend: usize) -> Option<PlacementIx> {
+        backend.checked_sub(self.services).map(PlacementIx::from)
+    }
+    /// The service of a backend.
+    #[must_use]
+    pub fn service(&self, backend: usize) -> ServiceIx {
+        self.placement(backend).map_or(backend.into(), |p| self.service_of[p.at()])
+    }
+    /// Every (endpoint index, endpoint, backend). A listed endpoint may belong to several backends.
+    pub fn members<'a>(&'a self, fleet: &'a Fleet) -> impl Iterator<Item = (usize, &'a Endpoint, usize)> {
+        let listed = fleet.endpoints.iter().enumerate().filter(|(_, e)| !e.is_discovered());
+        let placed = self.placed.iter().map(|(e, backend)| (*e, &fleet.endpoints[*e], *backend));
+        listed.map(|(i, e)| (i, e, e.service.at())).chain(placed)
+    }
+}

@@ -1,0 +1,305 @@
+//! Pods at run time: what cluster agents report, what the planner remembers, and what it decides.
+//! Only [`PoolAddresses`] is per pod, and the planner never sees it.
+
+use crate::ids::{ClassIx, GroupIx, PoolIx, RegionIx};
+use crate::kubernetes::PoolKey;
+use crate::time::{Millis, Mono};
+use crate::units::PicoDollars;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// The addresses at which a pool is reached: those of its ready pods, or of its gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PoolAddresses {
+    /// Sorted.
+    pub all: Vec<SocketAddr>,
+    /// Those that are probed.
+    pub sample: Vec<SocketAddr>,
+    /// The ready pods behind them.
+    pub ready: u32,
+}
+
+/// The addresses of the pools that are not idle.
+pub type Discovered = BTreeMap<PoolKey, Arc<PoolAddresses>>;
+
+/// The observations that sizing needs. Empty for a fleet without clusters.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PodView {
+    /// By cluster index.
+    pub clusters: Vec<ClusterObservation>,
+    /// By pool index.
+    pub pools: Vec<PoolObservation>,
+    /// Every connected proxy has acknowledged the current plan.
+    pub plan_acknowledged: bool,
+    /// Client groups whose proxies all report their load, so that their demand is known. Sorted.
+    pub measured_groups: Vec<GroupIx>,
+    /// Client groups that had proxies within the last hour, and are not measured now. Sorted.
+    pub silent_groups: Vec<GroupIx>,
+    /// Regions to which a proxy, at its last report, sent requests of a class. Sorted.
+    pub receiving: Vec<(ClassIx, RegionIx)>,
+    /// Regions at which a proxy, at its last report, had unfinished requests of a class. Sorted.
+    pub in_flight: Vec<(ClassIx, RegionIx)>,
+    /// The hourly cost of an instance, carbon included, in the regions whose prices are fresh. Sorted.
+    pub prices: Vec<(RegionIx, PicoDollars)>,
+}
+
+/// Whether a cluster can be observed.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClusterObservation {
+    /// The time since its API last answered its agent, or since this server started.
+    pub age: Millis,
+    /// The agent's explanation why the API does not answer. Empty if it does, or if the agent itself is unreachable.
+    pub api_error: String,
+}
+
+impl ClusterObservation {
+    /// A cluster's counts are current for this long after its API last answered.
+    pub const FRESH: Millis = Millis(5_000);
+
+    /// Whether its API has answered lately.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.age < Self::FRESH && self.api_error.is_empty()
+    }
+}
+
+/// The last report about one pool.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PoolObservation {
+    /// The report is current. Otherwise the counts are the last known ones, or zero.
+    pub fresh: bool,
+    /// The Deployment's `spec.replicas`.
+    pub replicas: u32,
+    /// Ready pods.
+    pub ready: u32,
+    /// Pods on nodes, terminating ones included.
+    pub running: u32,
+    /// An address is known at which the pods, or their gateway, are or were reached.
+    pub has_address: bool,
+    /// Further pods that fit on the present nodes; none if unknown.
+    pub node_headroom: Option<u32>,
+    /// The limit set by quotas and autoscalers.
+    pub replicas_max: Option<u32>,
+    /// Ready pods that disruption budgets allow to stop; none without a budget.
+    pub disruptions_allowed: Option<u32>,
+    /// The floor of the autoscaler that owns the replica count.
+    pub autoscaler_min: Option<u32>,
+    /// The pods mount volume claims.
+    pub has_volume_claims: bool,
+    /// The agent's findings, the most serious first.
+    pub problems: Vec<PoolProblem>,
+}
+impl PoolObservation {
+    /// Ready pods to which traffic can be sent.
+    #[must_use]
+    pub fn reachable(&self) -> u32 {
+        if self.has_address { self.ready } else { 0 }
+    }
+    /// Whether the agent reports a problem of this kind.
+    #[must_use]
+    pub fn has(&self, kind: ProblemKind) -> bool {
+        self.problems.iter().any(|p| p.kind == kind)
+    }
+}
+
+/// Something wrong with a pool.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PoolProblem {
+    /// The kind.
+    pub kind: ProblemKind,
+    /// Names the object and the fix.
+    pub message: String,
+}
+
+/// The kind of a [`PoolProblem`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProblemKind {
+    /// A Kubernetes object does not exist.
+    Missing,
+    /// The agent lacks a permission.
+    Permission,
+    /// A quota or admission rule refuses pods.
+    Quota,
+    /// Pods fit on no node.
+    Unschedulable,
+    /// Pods crash, or their image cannot be pulled.
+    NotStarting,
+    /// Another field manager undoes the agent's writes.
+    Conflict,
+    /// The API refused a write.
+    WriteRefused,
+    /// Advice; raises no alarm.
+    Warning,
+    /// A scale-up was abandoned because its pods did not become ready.
+    Stalled,
+    /// Kubernetes reports no ready pod where traffic is sent.
+    NoneReady,
+    /// Pods run where residency forbids them.
+    Forbidden,
+    /// Fewer replicas of a worker are placed than declared.
+    Unplaced,
+}
+impl ProblemKind {
+    /// Every kind, in the order of their numbers in records.
+    pub const ALL: [Self; 12] = [
+        Self::Missing,
+        Self::Permission,
+        Self::Quota,
+        Self::Unschedulable,
+        Self::NotStarting,
+        Self::Conflict,
+        Self::WriteRefused,
+        Self::Warning,
+        Self::Stalled,
+        Self::NoneReady,
+        Self::Forbidden,
+        Self::Unplaced,
+    ];
+
+    /// The name in metrics and JSON.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Permission => "permission",
+            Self::Quota => "quota",
+            Self::Unschedulable => "unschedulable",
+            Self::NotStarting => "not_starting",
+            Self::Conflict => "conflict",
+            Self::WriteRefused => "write_refused",
+            Self::Warning => "warning",
+            Self::Stalled => "stalled",
+            Self::NoneReady => "none_ready",
+            Self::Forbidden => "forbidden",
+            Self::Unplaced => "unplaced",
+        }
+    }
+}
+
+/// The replicas that a plan wants in one pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replicas {
+    /// The pool.
+    pub pool: PoolIx,
+    /// The Deployment's replicas, or its autoscaler's floor.
+    pub count: u32,
+}
+
+/// The planner's memory of one pool. It is not persisted: after a restart every wait begins again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct PoolState {
+    /// It has no ready pod and no traffic. Its endpoint is neither probed nor published, and counts in no verdict.
+    pub idle: bool,
+    /// When the wanted replicas last changed, or when the pool was first planned.
+    pub changed: Option<Mono>,
+    /// Since when it has had more replicas than it needs.
+    pub surplus_since: Option<Mono>,
+    /// While pods are missing: when the number of ready ones last rose, and that number.
+    pub progress: Option<(Mono, u32)>,
+    /// After an abandoned scale-up: when it may be tried again, and the replicas that were wanted.
+    pub stalled: Option<(Mono, u32)>,
+}
+
+/// Explains the size of one pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PoolReport {
+    /// Pods needed for the present weights, or a worker's share of its replicas.
+    pub serving: u32,
+    /// Further pods needed for traffic that is about to arrive.
+    pub incoming: u32,
+    /// Further pods needed as standby.
+    pub standby: u32,
+    /// What the pool is doing or waiting for.
+    pub status: PoolStatus,
+}
+
+/// What a pool is doing or waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PoolStatus {
+    /// It has the pods that it needs.
+    Steady,
+    /// Not all wanted pods are ready yet.
+    Starting,
+    /// A scale-up was abandoned.
+    Stalled,
+    /// `scaledBy: nobody`.
+    Observed,
+    /// It mounts volume claims, and is not scaled.
+    Pinned,
+    /// A problem that the agent reports prevents scaling.
+    Blocked,
+    /// There is no current report.
+    Unreachable,
+    /// Probes find it down.
+    Down,
+    /// Residency forbids the cluster.
+    Forbidden,
+    /// Its surplus stays until the pods that take over are ready.
+    AwaitingMove,
+    /// Its surplus stays because demand is not being measured.
+    AwaitingDemand,
+    /// Its surplus stays until proxies have stopped using it.
+    AwaitingDrain,
+    /// Its surplus stays because of a disruption budget.
+    AwaitingBudget,
+    /// Its surplus stays because of a freeze window or a pause.
+    Paused,
+    /// Its surplus is being removed step by step.
+    ScalingDown,
+}
+impl PoolStatus {
+    /// Every status, in the order of their numbers in records.
+    pub const ALL: [Self; 15] = [
+        Self::Steady,
+        Self::Starting,
+        Self::Stalled,
+        Self::Observed,
+        Self::Pinned,
+        Self::Blocked,
+        Self::Unreachable,
+        Self::Down,
+        Self::Forbidden,
+        Self::AwaitingMove,
+        Self::AwaitingDemand,
+        Self::AwaitingDrain,
+        Self::AwaitingBudget,
+        Self::Paused,
+        Self::ScalingDown,
+    ];
+
+    /// The name in tables and JSON.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Steady => "steady",
+            Self::Starting => "starting",
+            Self::Stalled => "stalled",
+            Self::Observed => "observed",
+            Self::Pinned => "pinned",
+            Self::Blocked => "blocked",
+            Self::Unreachable => "unreachable",
+            Self::Down => "down",
+            Self::Forbidden => "forbidden",
+            Self::AwaitingMove => "awaiting_move",
+            Self::AwaitingDemand => "awaiting_demand",
+            Self::AwaitingDrain => "awaiting_drain",
+            Self::AwaitingBudget => "awaiting_budget",
+            Self::Paused => "paused",
+            Self::ScalingDown => "scaling_down",
+        }
+    }
+}
+
+/// The pods that one pool must start after a loss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PodStart {
+    /// The pool.
+    pub pool: PoolIx,
+    /// Its ready pods before the loss.
+    pub ready: u32,
+    /// The pods that must start.
+    pub pods: u32,
+    /// From the loss until the last of them has traffic, by the declared start rate and start time.
+    pub takes: Millis,
+}

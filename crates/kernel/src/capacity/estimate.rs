@@ -1,0 +1,63 @@
+//! Estimates for a loss that has not happened: the pods that would have to start, and when the last would serve.
+
+use tidegate_domain::{
+    ClusterObservation, CycleOutput, Fleet, Millis, Plan, PodPool, PodStart, PodView, PoolIx, PoolObservation, Scaler,
+    View,
+};
+
+/// Time for a quorum to hear the probers, and for proxies to take new weights.
+const PROPAGATION: Millis = Millis(2_000);
+
+/// A view in which every cluster is reachable. Pools have the replicas that `plan` wants, ready; those that Tidegate does
+/// not scale are assumed to have enough.
+pub(crate) fn assumed_view(fleet: &Fleet, plan: Option<&Plan>) -> View {
+    let observe = |(pool, of): (PoolIx, &PodPool)| {
+        let unlimited = fleet.cluster_of(pool).pods_max;
+        let replicas = plan.and_then(|plan| plan.replicas_of(pool)).unwrap_or(0);
+        let observed_only = fleet.placement_of(pool).scaled_by == Scaler::Nobody && of.endpoint.is_some();
+        let ready = if observed_only { unlimited } else { replicas };
+        PoolObservation { fresh: true, replicas, ready, running: replicas, has_address: true, ..Default::default() }
+    };
+    let clusters = vec![ClusterObservation::default(); fleet.kubernetes.clusters.len()];
+    View {
+        pods: PodView { clusters, pools: fleet.pools().map(observe).collect(), ..Default::default() },
+        ..Default::default()
+    }
+}
+
+/// The pods that `output` needs for displaced load and that `view` does not have. Standby does not count.
+pub(crate) fn pod_starts(fleet: &Fleet, view: &View, output: &CycleOutput) -> Vec<PodStart> {
+    let missing = |(pool, _): (PoolIx, &PodPool)| {
+        let (report, ready) = (output.report.pools.get(pool.at())?, view.pods.pools.get(pool.at())?.ready);
+        let wanted = output.state.plan.as_ref()?.replicas_of(pool)?;
+        let pods = (report.serving + report.incoming).min(wanted).saturating_sub(ready);
+        (pods > 0).then_some(PodStart { pool, ready, pods, takes: Millis(0) })
+    };
+    let starts: Vec<PodStart> = fleet.pools().filter_map(missing).collect();
+    let timed = |start: &PodStart| {
+        let (placement, cluster) = (fleet.placement_of(start.pool), fleet.cluster_of(start.pool));
+        // All workloads are scaled at once, so they share the cluster's start rate.
+        let queue: u64 = starts.iter().filter(|s| fleet.cluster_of(s.pool) == cluster).map(|s| u64::from(s.pods)).sum();
+        let check = &fleet.services[fleet.classes[placement.classes[0].at()].service.at()].check;
+        let detection = check.interval.0 * (u64::from(check.unhealthy_after) + 1) + check.timeout.0;
+        let starting = (queue * 1_000).div_ceil(u64::from(cluster.start_rate.max(1))) + placement.start_time.0;
+        PodStart { takes: Millis(detection + starting + PROPAGATION.0), ..*start }
+    };
+    starts.iter().map(timed).collect()
+}
+
+/// The starts that miss their workload's `moveWithin`, as messages.
+pub(crate) fn late(fleet: &Fleet, starts: &[PodStart]) -> Vec<String> {
+    let message = |start: &PodStart| {
+        let placement = fleet.placement_of(start.pool);
+        let limit = placement.move_within.filter(|limit| start.takes > *limit)?;
+        Some(format!(
+            "{}: starting {} pods in {} takes about {}, longer than moveWithin ({limit}); raise `standby` or the cluster's start rate",
+            placement.name,
+            start.pods,
+            fleet.cluster_of(start.pool).name,
+            start.takes
+        ))
+    };
+    starts.iter().filter_map(message).collect()
+}

@@ -1,0 +1,61 @@
+//! Sizing: turns a plan's weights into wanted replicas per workload and cluster.
+//!
+//! Weights rise only as far as ready pods allow. To learn where pods are missing, the planner runs a second time as if
+//! every obtainable pod were ready and no move had to wait between its steps. That goal is never published: pods are
+//! started for it, and the real weights follow as they become ready. Pods are removed last, and slowly.
+
+mod estimate;
+mod need;
+mod problems;
+mod scale;
+mod standby;
+mod supply;
+mod workers;
+
+pub(crate) use estimate::{assumed_view, late, pod_starts};
+pub use supply::is_forbidden;
+pub(crate) use supply::{Assume, Pods};
+
+use crate::cycle::plan_weights;
+use crate::place::{Ground, Question};
+use need::Needs;
+use scale::Sizer;
+use tidegate_domain::{CycleOutput, Plan, Reason, Report, State};
+
+/// Adds the wanted replicas, their explanation and their alarms to `output`, which holds this cycle's weights.
+pub(crate) fn size(q: Question, output: &mut CycleOutput) {
+    let Some(mut plan) = output.state.plan.take() else { return };
+    plan.replicas = q.state.plan.as_ref().map(|p| p.replicas.clone()).unwrap_or_default();
+    let state = State { plan: Some(plan.clone()), pools: q.state.pools.clone(), ..output.state.clone() };
+    let finished = Question { state: &state, assume: Assume::MovesFinished, ..q };
+    let goal = plan_weights(finished).state.plan.unwrap_or_default();
+    let g = Ground::lay(finished);
+
+    let needs = Needs::of(&g, &plan, &goal);
+    let mut sizer = Sizer::new(&g, &needs);
+    sizer.run();
+    output.report.alarms.extend(problems::alarms(&g, &needs, &sizer));
+    output.report.alarms.sort();
+    explain_waits(&g, &plan, &goal, &mut output.report);
+    (plan.replicas, output.state.pools, output.report.pools) = sizer.finish();
+    output.state.plan = Some(plan);
+}
+
+/// Where a move is short of pods, says so instead of blaming the capacity of the other regions.
+fn explain_waits(g: &Ground, plan: &Plan, goal: &Plan, report: &mut Report) {
+    let loads = g.pod_loads(goal);
+    for ((now, later), explained) in plan.splits.iter().zip(&goal.splits).zip(&mut report.splits) {
+        let Some(placement) = g.backends.placement(g.backends.of_class(now.class)).filter(|_| now != later) else {
+            continue;
+        };
+        let lacking = later.receivers().find_map(|region| {
+            let ready = g.pods.ready_in(g.q.fleet, placement, region)?;
+            let needed = need::pods_for(g, placement, region, loads[g.pod_cell(placement, region)]);
+            (ready < needed).then_some(Reason::ReadyPods { region, ready })
+        });
+        if let Some(reason) = lacking {
+            explained.waits.retain(|wait| !matches!(wait, Reason::Assertion { .. }));
+            explained.waits.insert(0, reason);
+        }
+    }
+}

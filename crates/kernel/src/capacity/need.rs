@@ -1,0 +1,109 @@
+//! The pods that each pool needs: for the present weights, for the goal, and as standby.
+
+use super::supply::{LOAD_PER_MILLI_RPS, Supply};
+use super::{standby, workers};
+use crate::place::{Ground, Load};
+use tidegate_domain::{Bps, PlacementIx, Plan, PoolIx, RegionIx, Serving, WorkloadRole};
+
+/// The need of one pool. Each figure includes the one before it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Need {
+    pub(super) serving: u32,
+    pub(super) planned: u32,
+    pub(super) with_standby: u32,
+    /// Its region cannot get the pods for the load that it has.
+    pub(super) short: bool,
+}
+
+/// The state of one workload as a whole.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Situation {
+    /// Some of its load, or of its replicas, is not being served.
+    pub(super) unserved: bool,
+    /// Pods are wanted for load that has not moved yet.
+    pub(super) moving: bool,
+    /// Even the goal sheds load, or leaves some in a drained region.
+    pub(super) out_of_capacity: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Needs {
+    /// By pool.
+    pub(super) pools: Vec<Need>,
+    /// By placement.
+    pub(super) workloads: Vec<Situation>,
+}
+
+impl Needs {
+    pub(super) fn of(g: &Ground, plan: &Plan, goal: &Plan) -> Self {
+        let kubernetes = &g.q.fleet.kubernetes;
+        let mut needs = Self { pools: vec![Need::default(); kubernetes.pools.len()], workloads: Vec::new() };
+        let (now, later, standby) = (g.pod_loads(plan), g.pod_loads(goal), standby::loads(g, goal));
+        for (i, placement) in kubernetes.placements.iter().enumerate() {
+            let index = PlacementIx::from(i);
+            if let WorkloadRole::Worker { replicas, safe_to_run_twice } = placement.role {
+                needs.workloads.push(workers::place(g, index, replicas, safe_to_run_twice, &mut needs.pools));
+                continue;
+            }
+            for region in (0..g.regions).map(RegionIx::from) {
+                let cell = g.pod_cell(index, region);
+                let loads = [now[cell], now[cell].max(later[cell]), now[cell].max(later[cell] + standby[cell])];
+                needs.divide(g, index, region, loads.map(|load| pods_for(g, index, region, load)));
+            }
+            let splits = || placement.classes.iter().flat_map(|c| c.at() * g.groups..(c.at() + 1) * g.groups);
+            let stuck = |plan: &Plan, drains: bool| {
+                splits().any(|split| {
+                    let s = &plan.splits[split];
+                    let left = |r| g.place(split, r).living == 0 || (drains && g.place(split, r).drain.is_some());
+                    matches!(s.serving, Serving::Routed { shed } if shed > Bps::ZERO) || s.receivers().any(left)
+                })
+            };
+            let moving = g.q.fleet.pools_of(index).any(|p| needs.pools[p.at()].planned > needs.pools[p.at()].serving);
+            needs.workloads.push(Situation {
+                unserved: stuck(plan, false),
+                moving,
+                out_of_capacity: stuck(goal, true),
+            });
+        }
+        needs
+    }
+
+    /// Divides the pods that a region needs among its clusters.
+    fn divide(&mut self, g: &Ground, placement: PlacementIx, region: RegionIx, totals: [u32; 3]) {
+        let fleet = g.q.fleet;
+        let pools: Vec<PoolIx> = fleet.pools_of(placement).filter(|p| fleet.cluster_of(*p).region == region).collect();
+        let supplies: Vec<&Supply> = pools.iter().map(|p| &g.pods.supply[p.at()]).collect();
+        let [mut serving, planned, with_standby] = totals.map(|total| spread(total, &supplies));
+        // Load that is there already asks for its pods even where a scale-up has stalled.
+        let mut missing = totals[0] - serving.iter().sum::<u32>();
+        for (count, supply) in serving.iter_mut().zip(&supplies).filter(|(_, s)| s.fixed.is_none()) {
+            let more = missing.min(supply.max().saturating_sub(*count));
+            (*count, missing) = (*count + more, missing - more);
+        }
+        for (i, pool) in pools.iter().enumerate() {
+            let planned = planned[i].max(serving[i]);
+            let with_standby = with_standby[i].max(planned);
+            self.pools[pool.at()] = Need { serving: serving[i], planned, with_standby, short: missing > 0 };
+        }
+    }
+}
+
+/// The pods that `load` needs in a region, beside its listed endpoints.
+pub(super) fn pods_for(g: &Ground, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
+    let per_pod = g.q.fleet.kubernetes.placements[placement.at()].per_pod().map_or(1, |load| load.0.max(1));
+    let pods = u32::try_from(load.div_ceil(Load::from(per_pod) * LOAD_PER_MILLI_RPS)).unwrap_or(u32::MAX);
+    pods.saturating_sub(g.pods.listed[g.pod_cell(placement, region)])
+}
+
+/// Takes `total` pods first from the pools that cannot be scaled, then evenly from the others. May fall short.
+fn spread(total: u32, supplies: &[&Supply]) -> Vec<u32> {
+    let mut order: Vec<usize> = (0..supplies.len()).collect();
+    order.sort_by_key(|i| (supplies[*i].fixed.is_none(), supplies[*i].obtainable()));
+    let (mut counts, mut left) = (vec![0; supplies.len()], total);
+    for (done, i) in order.into_iter().enumerate() {
+        let sharing = if supplies[i].fixed.is_some() { 1 } else { (supplies.len() - done) as u32 };
+        counts[i] = left.div_ceil(sharing).min(supplies[i].obtainable());
+        left -= counts[i];
+    }
+    counts
+}

@@ -1,0 +1,103 @@
+//! The alarms about clusters and workloads. Each names the object and the fix.
+
+use super::need::Needs;
+use super::scale::Sizer;
+use super::supply::Ceiling;
+use crate::place::Ground;
+use tidegate_domain::{Alarm, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind};
+
+/// A cluster raises an alarm once it has been unreachable for this long; a restart of its agent takes less.
+const UNREACHABLE_ALARM: Millis = Millis(15_000);
+
+pub(super) fn alarms(g: &Ground, needs: &Needs, sizer: &Sizer) -> Vec<Alarm> {
+    let clusters = g.q.view.pods.clusters.iter().enumerate().filter(|(_, c)| c.age >= UNREACHABLE_ALARM);
+    let clusters =
+        clusters.map(|(i, c)| Alarm::ClusterUnreachable { cluster: i.into(), api_error: c.api_error.clone() });
+    let pools = g.q.fleet.pools().flat_map(|(pool, _)| {
+        problems(g, needs, sizer, pool).into_iter().map(move |problem| Alarm::Workload { pool, problem })
+    });
+    clusters.chain(pools).collect()
+}
+
+fn problems(g: &Ground, needs: &Needs, sizer: &Sizer, pool: PoolIx) -> Vec<PoolProblem> {
+    let (fleet, supply) = (g.q.fleet, &g.pods.supply[pool.at()]);
+    let (placement, cluster) = (fleet.placement_of(pool), fleet.cluster_of(pool));
+    let (deployment, observed) = (&placement.deployment, &supply.observed);
+    let (namespace, name) = (&deployment.namespace, &deployment.name);
+    let mut found = Vec::new();
+    let mut add = |kind, message| found.push(PoolProblem { kind, message });
+    if supply.fixed == Some(PoolStatus::Forbidden) {
+        if observed.running > 0 || observed.ready > 0 {
+            let country = fleet.regions[cluster.region.at()].jurisdiction;
+            let fix = match sizer.wanted[pool.at()] {
+                Some(_) => "they are being removed".to_owned(),
+                None => format!("run `kubectl -n {namespace} scale deployment {name} --replicas=0`"),
+            };
+            add(
+                ProblemKind::Forbidden,
+                format!(
+                    "Deployment {deployment} has pods in {country}, which residency forbids. They get no traffic; {fix}"
+                ),
+            );
+        }
+        // Missing objects and permissions matter here only while the pods are being removed.
+        if sizer.wanted[pool.at()].is_none() {
+            return found;
+        }
+    }
+    if !observed.fresh {
+        return found;
+    }
+    if sizer.memory[pool.at()].stalled.is_some() {
+        add(
+            ProblemKind::Stalled,
+            format!(
+                "pods of Deployment {deployment} did not become ready, so no more load is moved there for now. Run `kubectl -n {namespace} describe deployment {name}`"
+            ),
+        );
+    }
+    let index = fleet.kubernetes.pools[pool.at()].placement;
+    let idle = sizer.memory[pool.at()].idle;
+    if g.pods.carrying[g.pod_cell(index, cluster.region)]
+        && observed.ready == 0
+        && !idle
+        && supply.fixed != Some(PoolStatus::Down)
+    {
+        add(
+            ProblemKind::NoneReady,
+            format!(
+                "Kubernetes reports no ready pod of Deployment {deployment}; it keeps its traffic while probes succeed. Check `kubectl get nodes` and the readiness probe"
+            ),
+        );
+    }
+    let (need, situation) = (needs.pools[pool.at()], needs.workloads[index.at()]);
+    let wants_more = need.short || situation.out_of_capacity || placement.min_replicas > supply.max();
+    if supply.fixed.is_none()
+        && wants_more
+        && need.planned.max(placement.min_replicas) >= supply.max()
+        && !observed.has(ProblemKind::Quota)
+    {
+        let (kind, fix) = match supply.ceiling {
+            Ceiling::PodsMax => (ProblemKind::Quota, format!("raise `podsMax` of Cluster {}", cluster.name)),
+            Ceiling::Quota => (
+                ProblemKind::Quota,
+                format!("raise the ResourceQuota of namespace {namespace} or the autoscaler's maximum"),
+            ),
+            Ceiling::Nodes => (
+                ProblemKind::Unschedulable,
+                "no node has capacity for another; add nodes, or set `nodeAutoscaling: true`".to_owned(),
+            ),
+        };
+        add(kind, format!("Deployment {deployment} needs more pods than it can have: {fix}"));
+    }
+    if placement.per_pod().is_none() && situation.out_of_capacity && supply.fixed.is_none() {
+        add(
+            ProblemKind::Unplaced,
+            format!(
+                "not all replicas of Deployment {deployment} can be placed. Add capacity, or restore a drained cluster"
+            ),
+        );
+    }
+    found.extend(observed.problems.iter().filter(|p| p.kind != ProblemKind::Warning).cloned());
+    found
+}

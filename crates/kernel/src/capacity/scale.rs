@@ -1,0 +1,255 @@
+//! Moves the wanted replicas towards the need: up at once and by priority, down late and in steps (I17).
+
+use super::need::Needs;
+use super::supply::Supply;
+use crate::pace::steps_paused;
+use crate::place::Ground;
+use tidegate_domain::{
+    Bps, ClassIx, GroupIx, Millis, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx, Replicas, Scaler,
+    Serving, WorkloadRole,
+};
+
+/// One step down removes a quarter of the pods, and at least this many.
+const STEP_MIN: u32 = 4;
+/// Unfinished requests delay the emptying of a pool by at most this long.
+const STREAM_GRACE: Millis = Millis(300_000);
+/// The same where residency forbids the pool.
+const FORBIDDEN_GRACE: Millis = Millis(30_000);
+
+/// The sizing of one cycle. All tables are by pool.
+#[derive(Debug)]
+pub(super) struct Sizer<'a> {
+    g: &'a Ground<'a>,
+    needs: &'a Needs,
+    pub(super) wanted: Vec<Option<u32>>,
+    pub(super) memory: Vec<PoolState>,
+    status: Vec<PoolStatus>,
+    /// By cluster: replicas added in this cycle.
+    granted: Vec<u32>,
+}
+
+impl<'a> Sizer<'a> {
+    pub(super) fn new(g: &'a Ground<'a>, needs: &'a Needs) -> Self {
+        let (fleet, supplies) = (g.q.fleet, &g.pods.supply);
+        let mut memory = g.q.state.pools.clone();
+        memory.resize(supplies.len(), PoolState::default());
+        for (i, (memory, supply)) in memory.iter_mut().zip(supplies).enumerate() {
+            memory.idle = g.q.judged.idle.get(i).copied().unwrap_or(false);
+            memory.changed.get_or_insert(g.q.now);
+            memory.stalled = memory.stalled.filter(|_| supply.stalled);
+        }
+        let wanted = fleet.pools().map(|(pool, _)| current(fleet.placement_of(pool).scaled_by, &supplies[pool.at()]));
+        Self {
+            g,
+            needs,
+            wanted: wanted.collect(),
+            memory,
+            status: supplies.iter().map(|supply| supply.fixed.unwrap_or(PoolStatus::Steady)).collect(),
+            granted: vec![0; fleet.kubernetes.clusters.len()],
+        }
+    }
+
+    pub(super) fn run(&mut self) {
+        let (g, fleet) = (self.g, self.g.q.fleet);
+        let mut scalable: Vec<PoolIx> = Vec::new();
+        for (pool, _) in fleet.pools() {
+            match self.supply(pool).fixed {
+                None => scalable.push(pool),
+                Some(PoolStatus::Forbidden) => self.evict(pool),
+                Some(_) => (self.memory[pool.at()].surplus_since, self.memory[pool.at()].progress) = (None, None),
+            }
+        }
+        scalable.sort_by_key(|pool| fleet.workload_priority(fleet.placement_of(*pool)));
+        for pool in scalable.iter().copied() {
+            self.raise(pool, self.needs.pools[pool.at()].planned.max(fleet.placement_of(pool).min_replicas));
+        }
+        // A cluster starts pods at a limited rate: standby waits while pods for unserved load are starting there.
+        let mut urgent = vec![false; self.granted.len()];
+        for (index, pool) in fleet.pools().filter(|(_, pool)| self.needs.workloads[pool.placement.at()].unserved) {
+            let supply = self.supply(index);
+            let starting = supply.fixed.is_none() && self.needs.pools[index.at()].planned > supply.ready;
+            urgent[pool.cluster.at()] |= starting && !supply.stalled;
+        }
+        for pool in scalable {
+            if !urgent[fleet.kubernetes.pools[pool.at()].cluster.at()] {
+                self.raise(pool, self.needs.pools[pool.at()].with_standby);
+            }
+            self.watch_progress(pool);
+            self.status[pool.at()] = self.lower(pool);
+        }
+        for ((memory, wanted), supply) in self.memory.iter_mut().zip(&self.wanted).zip(&g.pods.supply) {
+            if *wanted != supply.wanted {
+                memory.changed = Some(g.q.now);
+            }
+        }
+    }
+
+    pub(super) fn finish(self) -> (Vec<Replicas>, Vec<PoolState>, Vec<PoolReport>) {
+        let wanted = self.wanted.iter().enumerate();
+        let replicas = wanted.filter_map(|(pool, count)| Some(Replicas { pool: pool.into(), count: (*count)? }));
+        let reports = self.needs.pools.iter().zip(self.status).map(|(need, status)| PoolReport {
+            serving: need.serving,
+            incoming: need.planned - need.serving,
+            standby: need.with_standby - need.planned,
+            status,
+        });
+        (replicas.collect(), self.memory, reports.collect())
+    }
+
+    fn supply(&self, pool: PoolIx) -> &'a Supply {
+        &self.g.pods.supply[pool.at()]
+    }
+
+    /// Raises the pool to `count`, as far as its cluster has capacity left.
+    fn raise(&mut self, pool: PoolIx, count: u32) {
+        let (supply, before) = (self.supply(pool), self.wanted[pool.at()].unwrap_or(0));
+        let granted = &mut self.granted[self.g.q.fleet.kubernetes.pools[pool.at()].cluster.at()];
+        let has = before.max(supply.claimed());
+        let by_others = *granted - (has - supply.claimed());
+        let most = supply.cluster_max.saturating_sub(by_others).min(supply.own_max).max(has);
+        let after = count.min(most).max(before);
+        *granted = granted.saturating_add(after.saturating_sub(has));
+        self.wanted[pool.at()] = Some(after);
+    }
+
+    /// Abandons a scale-up whose pods do not become ready, so that the next plan looks elsewhere.
+    fn watch_progress(&mut self, pool: PoolIx) {
+        let (fleet, now, supply) = (self.g.q.fleet, self.g.q.now, self.supply(pool));
+        let (wanted, ready) = (self.wanted[pool.at()].unwrap_or(0), supply.observed.ready);
+        let memory = &mut self.memory[pool.at()];
+        if ready >= wanted || memory.stalled.is_some() {
+            memory.progress = None;
+            return;
+        }
+        let (since, _) =
+            *memory.progress.insert(memory.progress.filter(|(_, most)| ready <= *most).unwrap_or((now, ready)));
+        let timeout = fleet.placement_of(pool).ready_timeout;
+        // While load is unserved there is no time to wait for an image that is known to be broken.
+        let unserved = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()].unserved;
+        let broken = unserved && ready == 0 && supply.observed.has(ProblemKind::NotStarting);
+        if broken || now >= since + timeout {
+            (memory.stalled, memory.progress) = (Some((now + timeout + timeout, wanted)), None);
+        }
+    }
+
+    /// Removes one step of the pool's surplus if nothing speaks against it.
+    fn lower(&mut self, pool: PoolIx) -> PoolStatus {
+        let (fleet, now, supply) = (self.g.q.fleet, self.g.q.now, self.supply(pool));
+        let (placement, need) = (fleet.placement_of(pool), self.needs.pools[pool.at()]);
+        let situation = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()];
+        let floor = need.with_standby.max(placement.min_replicas);
+        let wanted = self.wanted[pool.at()].unwrap_or(0);
+        let since = self.memory[pool.at()].surplus_since.take().unwrap_or(now);
+        if supply.stalled && wanted > supply.observed.ready {
+            // Only pods that never became ready go. They stay while nothing else can take the load.
+            if !need.short && !(situation.unserved && situation.out_of_capacity) {
+                self.wanted[pool.at()] = Some(floor.max(supply.observed.ready).min(wanted));
+            }
+            return PoolStatus::Stalled;
+        }
+        if wanted <= floor || need.short {
+            return match wanted > supply.observed.ready {
+                true => PoolStatus::Starting,
+                false if supply.stalled => PoolStatus::Stalled,
+                false => PoolStatus::Steady,
+            };
+        }
+        if let Some(status) = self.surplus_is_held(pool, situation.moving) {
+            return status;
+        }
+        self.memory[pool.at()].surplus_since = Some(since);
+        let due = since + placement.scale_down_after;
+        let (pods, emptied) = (&self.g.q.view.pods, !self.carries(pool));
+        let open = emptied && self.is_used(pool, &pods.in_flight) && now < due + STREAM_GRACE;
+        if placement.per_pod().is_some() && (open || !pods.plan_acknowledged) {
+            return PoolStatus::AwaitingDrain;
+        }
+        let settled = self.memory[pool.at()].changed.is_none_or(|at| now >= at + fleet.rules.settle);
+        let applied = match supply.observed.autoscaler_min {
+            Some(floor) => floor <= wanted.max(1),
+            None => supply.observed.replicas.max(supply.observed.ready) <= wanted,
+        };
+        if now < due || !settled || !applied {
+            return PoolStatus::ScalingDown;
+        }
+        // Kubernetes does not consult disruption budgets when replicas fall. It removes unready pods first.
+        let budget = supply.observed.disruptions_allowed.filter(|_| placement.scaled_by == Scaler::Tidegate);
+        let allowed = budget.map_or(u32::MAX, |n| n.saturating_add(wanted.saturating_sub(supply.observed.ready)));
+        let step = (wanted / 4).max(STEP_MIN).min(allowed).min(wanted - floor);
+        self.wanted[pool.at()] = Some(wanted - step);
+        if step == 0 { PoolStatus::AwaitingBudget } else { PoolStatus::ScalingDown }
+    }
+
+    /// The reason why a surplus is not one yet. The wait for the first step starts again afterwards.
+    fn surplus_is_held(&self, pool: PoolIx, moving: bool) -> Option<PoolStatus> {
+        let placement = self.g.q.fleet.placement_of(pool);
+        if steps_paused(self.g).is_some() || !self.g.safety_on {
+            return Some(PoolStatus::Paused);
+        }
+        if moving {
+            return Some(PoolStatus::AwaitingMove);
+        }
+        let WorkloadRole::Server { standby, .. } = placement.role else { return None };
+        let region = self.g.q.fleet.cluster_of(pool).region;
+        let drained = self.g.place(placement.classes[0].at() * self.g.groups, region).drain.is_some();
+        if (self.carries(pool) || (standby > Bps::ZERO && !drained)) && !self.demand_is_known(&placement.classes) {
+            return Some(PoolStatus::AwaitingDemand);
+        }
+        (!self.carries(pool) && self.is_used(pool, &self.g.q.view.pods.receiving)).then_some(PoolStatus::AwaitingDrain)
+    }
+
+    /// Whether every client group that may have demand for these classes reports its load.
+    fn demand_is_known(&self, classes: &[ClassIx]) -> bool {
+        let (q, pods) = (self.g.q, &self.g.q.view.pods);
+        let routed = |class: ClassIx, group: GroupIx| {
+            let split = q.state.plan.as_ref().and_then(|plan| plan.split(class, group));
+            split.is_some_and(|s| matches!(s.serving, Serving::Routed { .. }))
+        };
+        let groups = || (0..self.g.groups).map(GroupIx::from);
+        let splits = || classes.iter().flat_map(|c| groups().map(|g| (*c, g))).filter(|(c, g)| routed(*c, *g));
+        let measured = |group: GroupIx| pods.measured_groups.contains(&group);
+        let unused = |class, group| q.fleet.demand(class, group).0 == 0 && !pods.silent_groups.contains(&group);
+        splits().any(|(_, g)| measured(g)) && splits().all(|(c, g)| measured(g) || unused(c, g))
+    }
+
+    /// Empties a pool that was scaled by the planner before residency came to forbid it (I6). Pods that someone else
+    /// starts there are left alone, and reported.
+    fn evict(&mut self, pool: PoolIx) {
+        let (q, observed) = (self.g.q, &self.supply(pool).observed);
+        let since = self.memory[pool.at()].surplus_since.unwrap_or(q.now);
+        let used = self.is_used(pool, &q.view.pods.receiving) || self.is_used(pool, &q.view.pods.in_flight);
+        let drained = q.view.pods.plan_acknowledged && !used && q.now >= since + q.fleet.rules.settle;
+        let worker = q.fleet.placement_of(pool).per_pod().is_none();
+        let wanted = &mut self.wanted[pool.at()];
+        match *wanted {
+            Some(0) if observed.fresh && observed.replicas == 0 && observed.running == 0 => *wanted = None,
+            Some(_) if worker || drained || q.now >= since + FORBIDDEN_GRACE => *wanted = Some(0),
+            Some(_) | None => {}
+        }
+        let surplus_since = wanted.is_some_and(|count| count > 0).then_some(since);
+        self.memory[pool.at()] = PoolState { surplus_since, progress: None, stalled: None, ..self.memory[pool.at()] };
+    }
+
+    fn carries(&self, pool: PoolIx) -> bool {
+        let fleet = self.g.q.fleet;
+        self.g.pods.carrying
+            [self.g.pod_cell(fleet.kubernetes.pools[pool.at()].placement, fleet.cluster_of(pool).region)]
+    }
+
+    /// Whether `reported` names the pool's region for one of its classes.
+    fn is_used(&self, pool: PoolIx, reported: &[(ClassIx, RegionIx)]) -> bool {
+        let (placement, region) = (self.g.q.fleet.placement_of(pool), self.g.q.fleet.cluster_of(pool).region);
+        placement.per_pod().is_some() && placement.classes.iter().any(|c| reported.binary_search(&(*c, region)).is_ok())
+    }
+}
+
+/// The replicas that a pool starts this cycle with. One that is scaled for the first time keeps what it has.
+pub(super) fn current(scaled_by: Scaler, supply: &Supply) -> Option<u32> {
+    let found = supply.observed.replicas.min(supply.observed.autoscaler_min.unwrap_or(u32::MAX));
+    match supply.fixed {
+        _ if scaled_by == Scaler::Nobody => None,
+        None => supply.wanted.or(Some(found)),
+        Some(PoolStatus::Pinned) => None,
+        Some(_) => supply.wanted,
+    }
+}

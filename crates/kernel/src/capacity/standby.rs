@@ -1,0 +1,52 @@
+//! Warm standby: the load that each region would receive in the worst loss of one provider.
+
+use crate::ledger::{self, Pass, Receivers, quantum, receives};
+use crate::place::{Ground, Load};
+use tidegate_domain::{Bps, MoveKind, PlacementIx, Plan, RegionIx, WorkloadRole};
+
+const OUTAGE: Pass = Pass { kind: MoveKind::Safety, capped: false, to: Receivers::Fit };
+
+/// By cell: the load for which standby pods are kept, on top of `goal`.
+pub(super) fn loads(g: &Ground, goal: &Plan) -> Vec<Load> {
+    let fleet = g.q.fleet;
+    let mut most = vec![0; fleet.kubernetes.placements.len() * g.regions];
+    let splits: Vec<(usize, PlacementIx, Bps)> = g.sequence.iter().filter_map(|s| covered(g, *s)).collect();
+    if splits.is_empty() {
+        return most;
+    }
+    let base = ledger::of_plan(g, Some(goal)).0;
+    let regions = || (0..g.regions).map(RegionIx::from);
+    let providers = (0..fleet.providers.len()).map(|p| (p.into(), None));
+    for (provider, only) in providers.chain(regions().map(|r| (fleet.provider_of(r), Some(r)))) {
+        let lost = |r: RegionIx| only.map_or(fleet.provider_of(r) == provider, |only| only == r);
+        let (mut after, mut received) = (base.clone(), vec![0; most.len()]);
+        for (split, placement, standby) in splits.iter().copied() {
+            let mut left: u16 = regions().filter(|r| lost(*r)).map(|r| base.get(split, r)).sum();
+            let order = g.filling(split, MoveKind::Safety).iter().copied();
+            let survivors = order.filter(|r| !lost(*r) && receives(g, split, *r, OUTAGE));
+            // Standby at another provider covers the loss of a single region too.
+            let elsewhere = |r: RegionIx| fleet.provider_of(r) != provider && base.room(g, split, r, 1) > 0;
+            if left == 0 || (only.is_some() && survivors.clone().any(elsewhere)) {
+                continue;
+            }
+            for region in survivors {
+                let fits = after.room(g, split, region, left);
+                after.put(g, split, region, fits);
+                left -= fits;
+                let load = quantum(g, split) * Load::from(fits) * Load::from(standby.get()) / 10_000;
+                received[g.pod_cell(placement, region)] += load;
+            }
+        }
+        most.iter_mut().zip(received).for_each(|(most, received)| *most = received.max(*most));
+    }
+    most
+}
+
+/// The split with its placement and standby share, if it has one.
+fn covered(g: &Ground, split: usize) -> Option<(usize, PlacementIx, Bps)> {
+    let placement = g.backends.placement(g.backend_of(split))?;
+    match g.q.fleet.kubernetes.placements[placement.at()].role {
+        WorkloadRole::Server { standby, .. } if standby > Bps::ZERO => Some((split, placement, standby)),
+        WorkloadRole::Server { .. } | WorkloadRole::Worker { .. } => None,
+    }
+}

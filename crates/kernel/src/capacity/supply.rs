@@ -1,0 +1,278 @@
+//! The pods that each pool has and could get, and the load limits that follow from them.
+
+use crate::place::{Ground, Load};
+use tidegate_domain::{
+    Fleet, Health, Mask, MoveKind, PlacementIx, Plan, PoolIx, PoolObservation, PoolStatus, ProblemKind, RegionIx,
+    Scaler, Serving,
+};
+
+/// [`Load`] units in a milli-request per second.
+pub(super) const LOAD_PER_MILLI_RPS: Load = 100_000_000;
+
+/// The pods that a run of the planner counts on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Assume {
+    /// Ready pods only. No other plan may be published.
+    ReadyPods,
+    /// Every obtainable pod: for previews, and for the choice of the cheapest layout.
+    PodsStarted,
+    /// The same, and every move that may begin is made in one step.
+    MovesFinished,
+}
+
+/// The limit on a pool's replicas that binds first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ceiling {
+    PodsMax,
+    Nodes,
+    Quota,
+}
+
+/// What one pool has and could get.
+#[derive(Debug, Clone)]
+pub(super) struct Supply {
+    pub(super) observed: PoolObservation,
+    /// The reason why the planner cannot scale it; none if it can.
+    pub(super) fixed: Option<PoolStatus>,
+    /// The replicas that the current plan wants.
+    pub(super) wanted: Option<u32>,
+    /// Ready pods that may be given traffic.
+    pub(super) ready: u32,
+    /// The most replicas that fit in the cluster beside what other workloads have been promised.
+    pub(super) cluster_max: u32,
+    /// The most replicas that its own quotas and autoscaler allow.
+    pub(super) own_max: u32,
+    pub(super) ceiling: Ceiling,
+    /// Its last scale-up was abandoned, and may not be tried again yet.
+    pub(super) stalled: bool,
+}
+
+impl Supply {
+    /// The pods that it has or has been asked for.
+    pub(super) fn claimed(&self) -> u32 {
+        self.wanted.unwrap_or(0).max(self.observed.replicas)
+    }
+    pub(super) fn max(&self) -> u32 {
+        self.cluster_max.min(self.own_max)
+    }
+    /// The pods that a move may count on.
+    pub(super) fn obtainable(&self) -> u32 {
+        match self.fixed {
+            None if !self.stalled => self.max().max(self.ready),
+            None | Some(_) => self.ready,
+        }
+    }
+}
+
+/// The pod tables of one planning context. Cells are placement × region.
+#[derive(Debug, Default)]
+pub(crate) struct Pods {
+    /// By pool.
+    pub(super) supply: Vec<Supply>,
+    /// By cell: the current plan sends requests there.
+    pub(super) carrying: Vec<bool>,
+    /// By cell: listed endpoints that are not down. Each counts as one pod.
+    pub(super) listed: Vec<u32>,
+    /// By cell: the load up to which weights may rise now.
+    limit: Vec<Load>,
+    /// By cell: the same once every obtainable pod is ready.
+    goal_limit: Vec<Load>,
+}
+
+impl Pods {
+    /// The ready pods of a workload in a region; none if it has no pool there.
+    pub(crate) fn ready_in(&self, fleet: &Fleet, placement: PlacementIx, region: RegionIx) -> Option<u32> {
+        let pools = fleet.pools_of(placement).filter(|p| fleet.cluster_of(*p).region == region);
+        pools.map(|p| self.supply[p.at()].ready).reduce(u32::saturating_add)
+    }
+}
+
+/// Whether residency keeps the pool's workload out of its cluster, by the configuration or by policy.
+#[must_use]
+pub fn is_forbidden(fleet: &Fleet, mask: &Mask, pool: PoolIx) -> bool {
+    let region = fleet.cluster_of(pool).region;
+    let country = fleet.regions[region.at()].jurisdiction;
+    let allowed = |class| fleet.permits(class, region) && MoveKind::ALL.iter().any(|k| mask.allows(class, country, *k));
+    !fleet.placement_of(pool).classes.iter().all(|class| allowed(*class))
+}
+
+impl Ground<'_> {
+    pub(super) fn pod_cell(&self, placement: PlacementIx, region: RegionIx) -> usize {
+        placement.at() * self.regions + region.at()
+    }
+
+    /// The load up to which the weights of `backend` may rise in `region`, now or in a goal.
+    #[inline]
+    pub(crate) fn pod_limit(&self, backend: usize, region: RegionIx, goal: bool) -> Load {
+        let Some(placement) = self.backends.placement(backend) else { return Load::MAX };
+        let limits = if goal { &self.pods.goal_limit } else { &self.pods.limit };
+        limits[self.pod_cell(placement, region)]
+    }
+
+    /// Whether the current plan sends requests of a placement's backend to `region`.
+    pub(crate) fn carries_pods(&self, backend: usize, region: RegionIx) -> bool {
+        self.backends.placement(backend).is_some_and(|p| self.pods.carrying[self.pod_cell(p, region)])
+    }
+
+    /// Whether it sends them anywhere.
+    pub(crate) fn carries_anywhere(&self, backend: usize) -> bool {
+        (0..self.regions).any(|region| self.carries_pods(backend, region.into()))
+    }
+
+    /// By cell: the load that `plan` sends there at today's demand. At least 1 wherever it sends requests.
+    pub(super) fn pod_loads(&self, plan: &Plan) -> Vec<Load> {
+        let fleet = self.q.fleet;
+        let mut loads = vec![0; fleet.kubernetes.placements.len() * self.regions];
+        for s in plan.splits.iter().filter(|s| s.class.at() < fleet.classes.len() && s.group.at() < self.groups) {
+            let placement = self.backends.placement(self.backends.of_class(s.class));
+            let (Some(placement), Serving::Routed { shed }) = (placement, s.serving) else { continue };
+            let demand = Load::from(self.demand[s.class.at() * self.groups + s.group.at()]);
+            for region in s.receivers().filter(|r| r.at() < self.regions) {
+                let load = &mut loads[self.pod_cell(placement, region)];
+                *load = (*load + demand * Load::from(10_000 - shed.get()) * Load::from(s.share(region).get())).max(1);
+            }
+        }
+        loads
+    }
+
+    /// The load that the running pods of each pool could take beyond what they are sent.
+    pub(crate) fn spare_pod_loads(&self) -> Vec<(PlacementIx, RegionIx, u64)> {
+        let fleet = self.q.fleet;
+        let mut loads = self.q.state.plan.as_ref().map(|plan| self.pod_loads(plan)).unwrap_or_default();
+        let spare = fleet.pools().filter_map(|(index, pool)| {
+            let (region, observed) = (fleet.cluster_of(index).region, &self.pods.supply[index.at()].observed);
+            let capacity = fleet.placement_of(index).per_pod()?.0.saturating_mul(u64::from(observed.running));
+            let load = loads.get_mut(self.pod_cell(pool.placement, region))?;
+            let used = (*load).min(Load::from(capacity) * LOAD_PER_MILLI_RPS);
+            *load -= used;
+            let billed = pool.endpoint.is_some() && !self.region_is_down(region);
+            billed.then_some((pool.placement, region, capacity - (used / LOAD_PER_MILLI_RPS) as u64))
+        });
+        spare.collect()
+    }
+
+    /// Fills the pod tables. Runs before the places are laid, which read them.
+    pub(crate) fn lay_pods(&mut self) {
+        let fleet = self.q.fleet;
+        if fleet.kubernetes.placements.is_empty() {
+            return;
+        }
+        let loads = self.pod_loads(self.q.state.plan.as_ref().unwrap_or(&Plan::default()));
+        self.pods.carrying = loads.iter().map(|load| *load > 0).collect();
+        self.pods.listed = vec![0; loads.len()];
+        for (i, e, backend) in self.backends.members(fleet).filter(|(_, e, _)| !e.is_discovered()) {
+            if let Some(placement) = self.backends.placement(backend) {
+                let cell = self.pod_cell(placement, e.region);
+                self.pods.listed[cell] += u32::from(self.health_of(i.into()) != Health::Down);
+            }
+        }
+        self.pods.supply = fleet.pools().map(|(pool, _)| self.supply_of(pool)).collect();
+        self.share_clusters();
+        self.pods.goal_limit = self.load_limits(&loads, Supply::obtainable);
+        self.pods.limit = match self.q.assume {
+            Assume::ReadyPods => self.load_limits(&loads, |supply| supply.ready),
+            Assume::PodsStarted | Assume::MovesFinished => self.pods.goal_limit.clone(),
+        };
+    }
+
+    fn supply_of(&self, index: PoolIx) -> Supply {
+        let (fleet, observations) = (self.q.fleet, &self.q.view.pods.pools);
+        let (pool, region) = (fleet.kubernetes.pools[index.at()], fleet.cluster_of(index).region);
+        let observed = observations.get(index.at()).cloned().unwrap_or_default();
+        let health = pool.endpoint.map(|e| self.health_of(e));
+        // Probes say nothing about a worker, so its own agent's report outweighs a verdict on its region.
+        let down = health.map_or(self.region_is_down(region) && !observed.fresh, |health| health == Health::Down);
+        let has_claims = |p: PoolIx| observations.get(p.at()).is_some_and(|o| o.has_volume_claims);
+        let blockers =
+            [ProblemKind::Missing, ProblemKind::Permission, ProblemKind::Conflict, ProblemKind::WriteRefused];
+        let reasons = [
+            (is_forbidden(fleet, self.q.mask, index), PoolStatus::Forbidden),
+            (down, PoolStatus::Down),
+            (!observed.fresh, PoolStatus::Unreachable),
+            (fleet.pools_of(pool.placement).any(has_claims), PoolStatus::Pinned),
+            (fleet.placement_of(index).scaled_by == Scaler::Nobody, PoolStatus::Observed),
+            (blockers.iter().any(|kind| observed.has(*kind)), PoolStatus::Blocked),
+        ];
+        let fixed = reasons.into_iter().find_map(|(applies, status)| applies.then_some(status));
+        let backend = self.backends.of_placement(pool.placement);
+        let ready = match health {
+            _ if matches!(fixed, Some(PoolStatus::Forbidden | PoolStatus::Down)) => 0,
+            None => observed.ready,
+            // New pods wait for a probe, unless the workload is not being served at all.
+            Some(Health::Unknown) if !self.carries_pods(backend, region) && self.carries_anywhere(backend) => 0,
+            Some(_) => observed.reachable(),
+        };
+        let refused = observed.has(ProblemKind::Quota).then_some(observed.running);
+        let stalled = self.q.state.pools.get(index.at()).and_then(|memory| memory.stalled);
+        Supply {
+            fixed,
+            wanted: self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index)),
+            ready,
+            cluster_max: 0,
+            own_max: observed.replicas_max.into_iter().chain(refused).min().unwrap_or(u32::MAX),
+            ceiling: Ceiling::PodsMax,
+            stalled: stalled.is_some_and(|(until, wanted)| self.q.now < until && observed.ready < wanted),
+            observed,
+        }
+    }
+
+    /// Gives each pool what is left of its cluster after the promises to all other pools.
+    fn share_clusters(&mut self) {
+        let kubernetes = &self.q.fleet.kubernetes;
+        let pending = |supply: &Supply| supply.claimed().saturating_sub(supply.observed.running);
+        let mut totals = vec![(0_u32, 0_u32); kubernetes.clusters.len()];
+        for (pool, supply) in kubernetes.pools.iter().zip(&self.pods.supply) {
+            let (claimed, unplaced) = &mut totals[pool.cluster.at()];
+            (*claimed, *unplaced) =
+                (claimed.saturating_add(supply.claimed()), unplaced.saturating_add(pending(supply)));
+        }
+        for (pool, supply) in kubernetes.pools.iter().zip(&mut self.pods.supply) {
+            let (cluster, (claimed, unplaced)) = (&kubernetes.clusters[pool.cluster.at()], totals[pool.cluster.at()]);
+            let declared = supply.claimed().saturating_add(cluster.pods_max.saturating_sub(claimed));
+            let headroom = supply.observed.node_headroom.filter(|_| !cluster.node_autoscaling);
+            let on_nodes = headroom.map_or(u32::MAX, |headroom| {
+                supply.observed.running.saturating_add(headroom.saturating_sub(unplaced - pending(supply)))
+            });
+            supply.cluster_max = declared.min(on_nodes);
+            supply.ceiling = match supply.own_max <= supply.cluster_max {
+                true => Ceiling::Quota,
+                false if on_nodes < declared => Ceiling::Nodes,
+                false => Ceiling::PodsMax,
+            };
+        }
+    }
+
+    /// By cell: the load that `count` pods of each pool can take. Never less than `current`: a falling count sheds nothing.
+    fn load_limits(&self, current: &[Load], count: impl Fn(&Supply) -> u32) -> Vec<Load> {
+        let fleet = self.q.fleet;
+        let mut pods: Vec<Option<Load>> = vec![None; current.len()];
+        for (index, pool) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()) {
+            let cell = self.pod_cell(pool.placement, fleet.cluster_of(index).region);
+            *pods[cell].get_or_insert(0) += Load::from(count(&self.pods.supply[index.at()]));
+        }
+        let limit = |(cell, pods): (usize, Option<Load>)| {
+            let listed = Load::from(self.pods.listed[cell]);
+            // Listed endpoints that have a region to themselves are bounded by the region's capacity alone.
+            let pods = pods.filter(|pods| *pods > 0 || listed == 0)?;
+            let per_pod = Load::from(fleet.kubernetes.placements[cell / self.regions].per_pod()?.0);
+            Some((pods + listed).saturating_mul(per_pod * LOAD_PER_MILLI_RPS).max(current[cell]))
+        };
+        pods.into_iter().enumerate().map(|cell| limit(cell).unwrap_or(Load::MAX)).collect()
+    }
+
+    /// The (backend, region) pairs where only safety moves may add load, and no economic move may take any away:
+    /// the state of the pods is unknown, or they are pinned by their volumes.
+    pub(crate) fn held_pools(&self) -> Vec<(usize, RegionIx)> {
+        let fleet = self.q.fleet;
+        let held = fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()).filter_map(|(index, pool)| {
+            let (supply, region) = (&self.pods.supply[index.at()], fleet.cluster_of(index).region);
+            let backend = self.backends.of_placement(pool.placement);
+            let has_pods = supply.observed.replicas > 0 || supply.observed.ready > 0;
+            let none_ready = has_pods && supply.observed.ready == 0 && self.carries_pods(backend, region);
+            let unknown =
+                supply.fixed == Some(PoolStatus::Unreachable) && (has_pods || self.carries_pods(backend, region));
+            (unknown || none_ready || supply.fixed == Some(PoolStatus::Pinned)).then_some((backend, region))
+        });
+        held.collect()
+    }
+}

@@ -1,0 +1,36 @@
+//! Finds the pools that have no pod on purpose. Their endpoints do not answer, and that says nothing about their region.
+
+use tidegate_domain::{Fleet, Health, PodPool, PoolIx, PoolObservation, State, View};
+
+/// By pool index: whether it is idle.
+///
+/// Readiness alone never makes a pool idle that has traffic: Kubernetes reports no ready pod when it loses contact with
+/// its nodes, and the probes must decide whether the pods still serve.
+pub(super) fn pools(fleet: &Fleet, view: &View, before: &State) -> Vec<bool> {
+    let unobserved = PoolObservation::default();
+    let is_idle = |(index, pool): (PoolIx, &PodPool)| {
+        let observed = view.pods.pools.get(index.at()).unwrap_or(&unobserved);
+        let Some(endpoint) = pool.endpoint.filter(|_| observed.reachable() == 0) else { return false };
+        let own = &fleet.endpoints[endpoint.at()];
+        let splits = fleet.placement_of(index).classes.iter().flat_map(|class| {
+            (0..fleet.groups.len()).filter_map(|group| before.plan.as_ref()?.split(*class, group.into()))
+        });
+        if !splits.flat_map(|split| split.receivers()).any(|region| region == own.region) {
+            // Pods that should run and have failed keep their verdict until they answer again.
+            let down = before.endpoints.get(endpoint.at()).is_some_and(|e| e.health == Health::Down);
+            return !(down && observed.replicas > 0);
+        }
+        // The region has traffic, but it may all be meant for other clusters or listed endpoints there.
+        let is_ready = |p: PoolIx| view.pods.pools.get(p.at()).is_some_and(|o| o.reachable() > 0);
+        let shared = fleet.pools_of(pool.placement).any(|p| fleet.cluster_of(p).region == own.region && is_ready(p))
+            || fleet.endpoints.iter().any(|e| (e.service, e.region) == (own.service, own.region) && !e.is_discovered());
+        shared && (observed.replicas == 0 || !observed.has_address)
+    };
+    fleet.pools().map(is_idle).collect()
+}
+
+/// The endpoint indexes of the idle pools.
+pub(super) fn endpoints<'a>(fleet: &'a Fleet, idle: &'a [bool]) -> impl Iterator<Item = usize> + 'a {
+    let pools = fleet.kubernetes.pools.iter().zip(idle).filter(|(_, idle)| **idle);
+    pools.filter_map(|(pool, _)| Some(pool.endpoint?.at()))
+}

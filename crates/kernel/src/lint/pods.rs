@@ -1,0 +1,73 @@
+//! I6 and I17 for pods, and the bound that ready pods put on weights.
+
+use super::{Lint, Rule};
+use tidegate_domain::{Health, PlacementIx, PoolIx, RegionIx};
+
+/// The load that the pods and listed endpoints of `backend` can take in `region`; none if pods do not bound it.
+/// `proven`: count only those that probes find healthy.
+pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bool) -> Option<u128> {
+    let (fleet, placement) = (lint.fleet, lint.backends.placement(backend)?);
+    let per_pod = fleet.kubernetes.placements[placement.at()].per_pod()?;
+    let counts = |e: usize| !proven || lint.health.get(e).is_some_and(|h| h.health == Health::Healthy);
+    let pods = pools_in(lint, placement, region).filter_map(|pool| {
+        let endpoint = fleet.kubernetes.pools[pool.at()].endpoint?;
+        let ready = lint.input.view.pods.pools.get(pool.at()).map_or(0, |o| o.reachable());
+        Some(if counts(endpoint.at()) { u128::from(ready) } else { 0 })
+    });
+    let pods = pods.reduce(|a, b| a + b)?;
+    let listed = listed(lint, placement, region).filter(|e| counts(*e)).count() as u128;
+    let may_be_alone = !proven && listed > 0 && capacity(lint, backend, region, true)? <= listed * pod_load(per_pod.0);
+    (!may_be_alone).then(|| (pods + listed).saturating_mul(pod_load(per_pod.0)))
+}
+
+fn pod_load(milli_rps: u64) -> u128 {
+    u128::from(milli_rps) * 100_000_000
+}
+
+fn pools_in<'a>(lint: &Lint<'a>, placement: PlacementIx, region: RegionIx) -> impl Iterator<Item = PoolIx> + use<'a> {
+    let fleet = lint.fleet;
+    fleet.pools_of(placement).filter(move |pool| fleet.cluster_of(*pool).region == region)
+}
+
+/// The listed endpoints that serve beside a workload's pods in a region.
+fn listed<'a>(lint: &Lint<'a>, placement: PlacementIx, region: RegionIx) -> impl Iterator<Item = usize> + use<'a> {
+    let service = lint.backends.service(lint.backends.of_placement(placement));
+    let all = lint.fleet.endpoints.iter().enumerate();
+    all.filter(move |(_, e)| (e.service, e.region) == (service, region) && !e.is_discovered()).map(|(i, _)| i)
+}
+
+/// Checks every change of the wanted replicas. `loads` is by backend × region.
+pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
+    let (fleet, plan, input) = (lint.fleet, lint.plan, lint.input);
+    let sorted = plan.replicas.windows(2).all(|pair| pair[0].pool < pair[1].pool);
+    if !sorted || plan.replicas.iter().any(|r| r.pool.at() >= fleet.kubernetes.pools.len()) {
+        return lint.blame(Rule::Shape, None, None, "the replicas are unsorted or name an unknown pool");
+    }
+    let observed = |pool: PoolIx| input.view.pods.pools.get(pool.at()).cloned().unwrap_or_default();
+    for wanted in &plan.replicas {
+        let (placement, region) = (fleet.placement_of(wanted.pool), fleet.cluster_of(wanted.pool).region);
+        let index = fleet.kubernetes.pools[wanted.pool.at()].placement;
+        let (now, planned) =
+            (observed(wanted.pool), input.state.plan.as_ref().and_then(|p| p.replicas_of(wanted.pool)));
+        let before = planned.unwrap_or(now.replicas.min(now.autoscaler_min.unwrap_or(u32::MAX)));
+        let permitted = placement.classes.iter().all(|c| fleet.permits(*c, region) && lint.allowed_at_all(*c, region));
+        let left = pools_in(lint, index, region).map(|p| match p == wanted.pool {
+            true => wanted.count,
+            false => plan.replicas_of(p).unwrap_or(0).max(observed(p).ready),
+        });
+        let left = left.map(u128::from).sum::<u128>() + listed(lint, index, region).count() as u128;
+        let load = loads[lint.backends.of_placement(index) * fleet.regions.len() + region.at()];
+        let fault = match wanted.count < before {
+            _ if !permitted => (wanted.count > planned.unwrap_or(0))
+                .then_some((Rule::Permitted, "is scaled up where residency forbids it")),
+            false => None,
+            true if !now.fresh => Some((Rule::ScaleDown, "is scaled down without a current report")),
+            true if wanted.count < placement.min_replicas => Some((Rule::ScaleDown, "is scaled below its minimum")),
+            true => (placement.per_pod().is_some_and(|each| left.saturating_mul(pod_load(each.0)) < load))
+                .then_some((Rule::ScaleDown, "is scaled below what its traffic needs")),
+        };
+        if let Some((rule, what)) = fault {
+            lint.blame(rule, None, Some(region), &format!("{} {what}", fleet.pool_name(wanted.pool)));
+        }
+    }
+}

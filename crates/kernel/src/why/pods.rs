@@ -1,0 +1,41 @@
+//! The status of a pool as a message.
+
+use tidegate_domain::{Placement, PoolStatus};
+
+/// Explains what a pool is doing or waiting for, without a full stop.
+#[must_use]
+pub fn pool_sentence(status: PoolStatus, placement: &Placement) -> String {
+    let Placement { ready_timeout, scale_down_after, .. } = placement;
+    match status {
+        PoolStatus::Steady => "it has the pods that it needs".to_owned(),
+        PoolStatus::Starting => {
+            format!("pods are starting; the scale-up is abandoned if none becomes ready for {ready_timeout}")
+        }
+        PoolStatus::Stalled => format!(
+            "pods did not become ready, so the scale-up was abandoned; it is tried again after twice readyTimeout ({ready_timeout})"
+        ),
+        PoolStatus::Observed => {
+            "scaledBy is nobody, so its ready pods bound its traffic and nothing is written".to_owned()
+        }
+        PoolStatus::Pinned => "the workload mounts volume claims, so it is not scaled or moved for cost".to_owned(),
+        PoolStatus::Blocked => "it is not scaled until the reported problem is fixed".to_owned(),
+        PoolStatus::Unreachable => {
+            "there is no current report, so its replicas and traffic are left as they are".to_owned()
+        }
+        PoolStatus::Down => "probes find it down; its replicas are left as they are".to_owned(),
+        PoolStatus::Forbidden => "residency forbids this cluster; pods there get no traffic".to_owned(),
+        PoolStatus::AwaitingMove => "surplus pods stay until their replacements are ready and have the load".to_owned(),
+        PoolStatus::AwaitingDemand => {
+            "surplus pods stay because a client group reports no load, so demand is unknown; see `tidegate edges`"
+                .to_owned()
+        }
+        PoolStatus::AwaitingDrain => {
+            "surplus pods stay until every proxy has acknowledged the weights and stopped using them".to_owned()
+        }
+        PoolStatus::AwaitingBudget => "surplus pods stay because a PodDisruptionBudget allows no disruption".to_owned(),
+        PoolStatus::Paused => "surplus pods stay during a freeze window or while automation is paused".to_owned(),
+        PoolStatus::ScalingDown => {
+            format!("surplus pods are removed in steps, once the surplus has lasted {scale_down_after}")
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! `clusters`, `workloads` and `explain workload`.
+
+use crate::args::Output;
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::show;
+use crate::ui::{age, out, state, table};
+use tidegate_api::{ClusterLine, Clusters, PodPoolLine, WorkloadLine, Workloads};
+
+pub(crate) async fn clusters(client: &Client, out: Output) -> Result<u8, Failure> {
+    let found: Clusters = client.get("/v1/clusters").await?;
+    show(out, &found, |found| {
+        if found.clusters.is_empty() {
+            return out!("No clusters are configured. Declare a document of kind Cluster.");
+        }
+        let header = ["CLUSTER", "REGION", "STATE", "REACH", "WANTED", "READY", "PODS MAX", "FREE"];
+        out!("{}", table(&header, found.clusters.iter().map(cluster_row).collect()));
+        for cluster in found.clusters.iter().filter(|cluster| cluster.state != "ok") {
+            let cause = match cluster.api_error.as_str() {
+                "" => "check that its cluster-agent runs and reaches this server",
+                error => error,
+            };
+            out!("{}: no answer for {}, counts are the last known; {cause}", cluster.name, age(cluster.api_age_ms));
+        }
+    })?;
+    Ok(0)
+}
+
+fn cluster_row(cluster: &ClusterLine) -> Vec<String> {
+    let free = cluster.free.as_ref().map_or("unknown".to_owned(), |free| {
+        let (cores, gibibytes) = (free.cpu_millis / 1_000, free.memory_bytes >> 30);
+        format!("{} pods, {cores} cores, {gibibytes} GiB", free.pods)
+    });
+    vec![
+        cluster.name.clone(),
+        format!("{} ({})", cluster.region, cluster.jurisdiction),
+        state(&cluster.state.replace('_', " ")),
+        cluster.reach.clone(),
+        cluster.wanted.to_string(),
+        cluster.ready.to_string(),
+        cluster.pods_max.to_string(),
+        free,
+    ]
+}
+
+pub(crate) async fn workloads(client: &Client, out: Output) -> Result<u8, Failure> {
+    let found: Workloads = client.get("/v1/workloads").await?;
+    show(out, &found, |found| {
+        if found.workloads.is_empty() {
+            return out!("No workloads are configured. Declare a document of kind Placement.");
+        }
+        let pools =
+            || found.workloads.iter().flat_map(|workload| workload.clusters.iter().map(move |pool| (workload, pool)));
+        // An empty forbidden cluster is the normal case, and only noise here.
+        let shown = pools().filter(|(_, pool)| pool.permitted || pool.replicas > 0 || !pool.problems.is_empty());
+        let rows = shown.map(|(workload, pool)| [vec![workload.name.clone()], pool_row(pool)].concat());
+        out!("{}", table(&[&["WORKLOAD"], &POOL_HEADER[..]].concat(), rows.collect()));
+        pools().for_each(|(workload, pool)| print_problems(workload, pool));
+    })?;
+    Ok(0)
+}
+
+const POOL_HEADER: [&str; 7] = ["CLUSTER", "WANTED", "READY", "SERVING", "INCOMING", "STANDBY", "STATE"];
+
+fn pool_row(pool: &PodPoolLine) -> Vec<String> {
+    vec![
+        pool.cluster.clone(),
+        pool.wanted.map_or("-".to_owned(), |wanted| wanted.to_string()),
+        format!("{}/{}", pool.ready, pool.replicas),
+        pool.serving.to_string(),
+        pool.incoming.to_string(),
+        pool.standby.to_string(),
+        state(&pool.state.replace('_', " ")),
+    ]
+}
+
+fn print_problems(workload: &WorkloadLine, pool: &PodPoolLine) {
+    for problem in &pool.problems {
+        let severity = if problem.kind == "warning" { "warning" } else { "alarm" };
+        out!("{} {} in {}: {}", state(severity), workload.name, pool.cluster, problem.message);
+    }
+}
+
+/// `name` is that of a Placement, of a class that one serves, or `NAMESPACE/DEPLOYMENT`.
+pub(crate) async fn explain(client: &Client, out: Output, name: &str) -> Result<u8, Failure> {
+    let mut found: Workloads = client.get("/v1/workloads").await?;
+    let known: Vec<String> = found.workloads.iter().map(|workload| workload.name.clone()).collect();
+    let exact = known.iter().any(|known| known == name);
+    found.workloads.retain(|w| match exact {
+        true => w.name == name,
+        false => w.classes.iter().any(|class| class == name) || format!("{}/{}", w.namespace, w.deployment) == name,
+    });
+    if found.workloads.is_empty() {
+        let fix = if known.is_empty() {
+            "declare a Placement".to_owned()
+        } else {
+            format!("name one of: {}", known.join(", "))
+        };
+        return Err(Failure::usage(format!("the fleet has no workload `{}`", name.escape_debug()), fix));
+    }
+    show(out, &found, |found| found.workloads.iter().for_each(print_explanation))?;
+    Ok(0)
+}
+
+fn print_explanation(workload: &WorkloadLine) {
+    let WorkloadLine { name, namespace, deployment, scaled_by, sizing, .. } = workload;
+    out!("workload {name}: Deployment {namespace}/{deployment}, scaled by {scaled_by}");
+    out!("  {sizing}; residency of {}", workload.classes.join(", "));
+    for wait in &workload.waits {
+        out!("  waiting: {wait}");
+    }
+    out!("\n{}\n", table(&POOL_HEADER, workload.clusters.iter().map(pool_row).collect()));
+    for pool in &workload.clusters {
+        out!("{} ({}): {}", pool.cluster, pool.region, pool.reason);
+    }
+    workload.clusters.iter().for_each(|pool| print_problems(workload, pool));
+}

@@ -1,0 +1,61 @@
+//! The desired state of one cluster, made from the committed plan.
+
+use tidegate_controller::Model;
+use tidegate_domain::{Name, PoolIx, Reach, Scaler, WorkloadRole};
+use tidegate_proto::v1::{self, DesiredState, DesiredWorkload};
+
+/// None if the fleet has no such cluster. Only the leader states a term and replicas.
+pub(super) fn desired_state(model: &Model, cluster: &Name) -> Option<DesiredState> {
+    let fleet = &model.fleet;
+    let index = fleet.kubernetes.clusters.iter().position(|c| c.name == *cluster)?;
+    let plan = model.plan.as_deref().filter(|plan| model.drives && plan.fleet == fleet.revision);
+    let mut workloads: Vec<(u8, DesiredWorkload)> = (fleet.pools().filter(|(_, pool)| pool.cluster.at() == index))
+        .map(|(pool, _)| {
+            let replicas = plan.and_then(|plan| plan.replicas_of(pool));
+            (fleet.workload_priority(fleet.placement_of(pool)), workload(model, pool, replicas))
+        })
+        .collect();
+    // Several workloads may watch one Deployment in a forbidden cluster: the one that scales it speaks for all.
+    workloads.sort_by_cached_key(|(_, w)| (w.namespace.clone(), w.deployment.clone(), w.replicas.is_none()));
+    workloads.dedup_by(|(_, a), (_, b)| (&a.namespace, &a.deployment) == (&b.namespace, &b.deployment));
+    workloads.sort_by_key(|(priority, _)| *priority);
+    Some(DesiredState {
+        term: plan.map_or(0, |_| model.term),
+        generation: model.generation,
+        workloads: workloads.into_iter().map(|(_, workload)| workload).collect(),
+    })
+}
+
+fn workload(model: &Model, pool: PoolIx, replicas: Option<u32>) -> DesiredWorkload {
+    let placement = model.fleet.placement_of(pool);
+    let service = match &placement.role {
+        WorkloadRole::Server { service, .. } => Some(service),
+        WorkloadRole::Worker { .. } => None,
+    };
+    let gateway = match &model.fleet.cluster_of(pool).reach {
+        Reach::Gateway(shared) => service.map(|own| shared.as_ref().unwrap_or(own)),
+        Reach::Pods => None,
+    };
+    let scaler = match placement.scaled_by {
+        Scaler::Nobody => v1::Scaler::Nobody,
+        Scaler::Tidegate => v1::Scaler::Tidegate,
+        Scaler::Hpa => v1::Scaler::Hpa,
+        Scaler::Keda => v1::Scaler::Keda,
+    };
+    let forbidden = tidegate_kernel::is_forbidden(&model.fleet, &model.mask, pool);
+    DesiredWorkload {
+        namespace: placement.deployment.namespace.clone(),
+        deployment: placement.deployment.name.clone(),
+        service: service.map(|service| service.name.clone()).unwrap_or_default(),
+        port: service.map(|service| service.port.clone()).unwrap_or_default(),
+        gateway: gateway.map(|g| v1::ServicePort {
+            namespace: g.namespace.clone(),
+            name: g.name.clone(),
+            port: g.port.clone(),
+        }),
+        scaler: scaler.into(),
+        // While a forbidden pool drains, nothing is written: not even its old count, which could start pods.
+        replicas: replicas.filter(|count| !forbidden || *count == 0),
+        forbidden,
+    }
+}

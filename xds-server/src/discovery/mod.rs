@@ -1,0 +1,171 @@
+//! Discovery of pods: the index of what cluster agents report.
+//!
+//! Counts go on to the controller as observations. Addresses go from here straight to proxies and probers, so a pod
+//! change costs no configuration revision, journal entry or plan.
+
+mod desired;
+mod saved;
+mod service;
+mod wire;
+
+pub(crate) use saved::{keep_saved, restore};
+pub(crate) use service::Agents;
+
+use crate::clock;
+use dashmap::DashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tidegate_controller::{AddressSet, ClusterUpdate, Model};
+use tidegate_domain::{DeploymentName, Discovered, Millis, Name, PoolKey, PoolObservation};
+use tidegate_proto::v1::{ClusterReport, FreeCapacity, WorkloadReport};
+use tokio::sync::watch;
+use wire::ReportError;
+
+/// The most workloads that one cluster may report.
+const WORKLOADS_MAX: usize = 20_000;
+/// The most addresses that one workload may have in one cluster.
+const ADDRESSES_MAX: usize = 200_000;
+
+/// The agent of one cluster, as this server knows it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Agent {
+    /// The number of its newest stream; older ones are closed.
+    stream: u64,
+    workloads: usize,
+    pub(crate) connected: bool,
+    pub(crate) version: String,
+    pub(crate) free: Option<FreeCapacity>,
+}
+
+#[derive(Debug, Default)]
+struct Pool {
+    /// Without its addresses.
+    report: WorkloadReport,
+    addresses: AddressSet,
+    /// An agent has reported it to this process; otherwise it was read from the store.
+    live: bool,
+}
+
+/// Shared by the agents' streams, the main loop and the API.
+#[derive(Debug, Default)]
+pub(crate) struct Discovery {
+    pools: DashMap<PoolKey, Pool>,
+    agents: DashMap<Name, Agent>,
+    streams: AtomicU64,
+    /// Addresses have changed since the last [`Self::addresses`].
+    dirty: AtomicBool,
+    /// The model from which desired states are made.
+    model: watch::Sender<Option<Arc<Model>>>,
+    /// The addresses for the probers; replaced only when a sample changes.
+    samples: watch::Sender<Arc<Discovered>>,
+}
+
+impl Discovery {
+    pub(crate) fn agent(&self, cluster: &Name) -> Agent {
+        self.agents.get(cluster).map(|agent| agent.clone()).unwrap_or_default()
+    }
+
+    /// The last report about a pool, and the number of its published addresses.
+    pub(crate) fn report(&self, key: &PoolKey) -> Option<(WorkloadReport, usize)> {
+        self.pools.get(key).map(|pool| (pool.report.clone(), pool.addresses.published().all.len()))
+    }
+
+    pub(crate) fn samples(&self) -> watch::Receiver<Arc<Discovered>> {
+        self.samples.subscribe()
+    }
+
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.dirty.load(Ordering::Acquire)
+    }
+
+    /// The addresses to publish under `model`. Also hands their samples to the probers.
+    pub(crate) fn addresses(&self, model: &Model) -> Discovered {
+        self.dirty.store(false, Ordering::Release);
+        let active = model.fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()).filter_map(|(index, _)| {
+            let key = model.fleet.pool_key(index);
+            let pool = self.pools.get(&key)?;
+            let idle = pool.report.ready == 0 && model.state.pools.get(index.at()).is_some_and(|state| state.idle);
+            (!idle).then(|| (key, Arc::clone(pool.addresses.published())))
+        });
+        let discovered: Discovered = active.collect();
+        self.samples.send_if_modified(|sent| {
+            let same =
+                sent.iter().map(|(key, a)| (key, &a.sample)).eq(discovered.iter().map(|(key, a)| (key, &a.sample)));
+            if !same {
+                *sent = Arc::new(discovered.clone());
+            }
+            !same
+        });
+        discovered
+    }
+
+    /// Wakes the agents' streams if `model` may give them another desired state.
+    pub(crate) fn announce(&self, model: &Arc<Model>) {
+        let key = |m: &Model| (m.term, m.drives, m.generation, m.fleet.revision, m.mask.bundle, m.plan.is_some());
+        self.model.send_if_modified(|sent| {
+            let changed = sent.as_deref().map(key) != Some(key(model));
+            if changed {
+                *sent = Some(Arc::clone(model));
+            }
+            changed
+        });
+    }
+
+    /// Registers a new stream of `cluster` and returns its number. Forgets the pools that `model` does not have.
+    fn open(&self, cluster: &Name, model: &Model) -> u64 {
+        let stream = self.streams.fetch_add(1, Ordering::Relaxed) + 1;
+        let configured: std::collections::BTreeSet<PoolKey> =
+            model.fleet.pools().map(|(p, _)| model.fleet.pool_key(p)).collect();
+        let mut agent = self.agents.entry(cluster.clone()).or_default();
+        self.pools.retain(|key, _| key.0 != *cluster || configured.contains(key));
+        *agent = Agent { stream, connected: true, ..Agent::default() };
+        stream
+    }
+
+    fn close(&self, cluster: &Name, stream: u64) {
+        if let Some(mut agent) = self.agents.get_mut(cluster).filter(|agent| agent.stream == stream) {
+            agent.connected = false;
+        }
+    }
+
+    /// Applies one report, whole or not at all, and returns what the controller needs of it.
+    fn apply(&self, cluster: &Name, stream: u64, report: ClusterReport) -> Result<ClusterUpdate, ReportError> {
+        // Held throughout, so that a replaced stream cannot write after its successor.
+        let mut agent = self.agents.get_mut(cluster).filter(|a| a.stream == stream).ok_or(ReportError::Replaced)?;
+        let workloads: Vec<_> = report.workloads.into_iter().map(wire::workload).collect::<Result<_, _>>()?;
+        let mut known = agent.workloads;
+        for (deployment, _, change) in &workloads {
+            let pool = self.pools.get(&(cluster.clone(), deployment.clone()));
+            known += usize::from(pool.is_none());
+            let kept = pool.filter(|_| !change.reset).map_or(0, |pool| pool.addresses.reported());
+            if known > WORKLOADS_MAX || (kept + change.added.len()).saturating_sub(change.removed.len()) > ADDRESSES_MAX
+            {
+                return Err(ReportError::TooLarge { workloads: WORKLOADS_MAX, addresses: ADDRESSES_MAX });
+            }
+        }
+        (agent.workloads, agent.version, agent.free) = (known, wire::printable(&report.agent_version), report.free);
+        Ok(ClusterUpdate {
+            cluster: cluster.clone(),
+            first: false,
+            api_age: report.api_age_ms.map(Millis),
+            api_error: wire::printable(&report.api_error),
+            pools: workloads.into_iter().filter_map(|workload| self.set(cluster, workload, true)).collect(),
+        })
+    }
+
+    /// Stores the state of one pool. What was read from the store never replaces what an agent reported.
+    fn set(&self, cluster: &Name, workload: wire::Workload, live: bool) -> Option<(DeploymentName, PoolObservation)> {
+        let (deployment, report, change) = workload;
+        let mut pool = self.pools.entry((cluster.clone(), deployment.clone())).or_default();
+        if pool.live && !live {
+            return None;
+        }
+        let woke = pool.report.ready == 0 && report.ready > 0;
+        if pool.addresses.apply(change, clock::mono()) || woke {
+            self.dirty.store(true, Ordering::Release);
+        }
+        let observed = wire::observation(&report, live, !pool.addresses.published().all.is_empty());
+        (pool.report, pool.live) = (report, live);
+        Some((deployment, observed))
+    }
+}

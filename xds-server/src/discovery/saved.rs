@@ -1,0 +1,103 @@
+//! The last known state of each pool in the store. A server that starts while an agent is unreachable still has the
+//! addresses of that cluster, so proxies lose no route (I14). It is a cache: it is never journalled, and never current.
+
+use super::{Discovery, wire};
+use crate::app::App;
+use prost::Message;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_controller::{ClusterUpdate, Input, Model, keys, persist};
+use tidegate_domain::{Name, PoolKey};
+use tidegate_proto::v1::WorkloadReport;
+use tidegate_store::{Store, StoreError};
+
+/// Pools that changed are saved this often. A pool's first addresses are saved within a second.
+const SAVE_EVERY_SECONDS: u64 = 15;
+/// The most addresses of one pool that fit in a value of the store.
+const ADDRESSES_MAX: usize = 3_000;
+
+/// Reads the saved pools that no agent has reported to this process.
+pub(crate) fn restore(discovery: &Discovery, store: &dyn Store) -> Result<Vec<Input>, StoreError> {
+    let updates = store.range(keys::POOLS)?.1.into_iter().filter_map(|(key, row)| {
+        let cluster = Name::new(key.strip_prefix(keys::POOLS)?.split('/').next()?).ok()?;
+        let workload = wire::workload(WorkloadReport::decode(row.value.as_slice()).ok()?).ok()?;
+        let pools = vec![discovery.set(&cluster, workload, false)?];
+        Some(Input::Cluster(ClusterUpdate { cluster, first: false, api_age: None, api_error: String::new(), pools }))
+    });
+    Ok(updates.collect())
+}
+
+/// On the leader, saves what has changed. On a follower, reads what the leader saved of agents that do not reach it.
+pub(crate) async fn keep_saved(app: Arc<App>) -> anyhow::Result<()> {
+    let mut saved: Option<BTreeMap<String, Vec<u8>>> = None;
+    let mut ticks = tokio::time::interval(Duration::from_secs(1));
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    for tick in 1_u64.. {
+        ticks.tick().await;
+        let Some(model) = app.model.load_full().filter(|model| !model.fleet.kubernetes.clusters.is_empty()) else {
+            continue;
+        };
+        let (shared, known, due) = (Arc::clone(&app), saved.take(), tick.is_multiple_of(SAVE_EVERY_SECONDS));
+        let result = tokio::task::spawn_blocking(move || match model.drives {
+            true => save(&shared, &model, known, due).map(|saved| (Some(saved), Vec::new())),
+            false if due => restore(&shared.discovery, &*shared.store).map(|inputs| (None, inputs)),
+            false => Ok((None, Vec::new())),
+        });
+        match result.await? {
+            Ok((now_saved, inputs)) => {
+                saved = now_saved;
+                for input in inputs {
+                    app.inputs.send(input).await?;
+                }
+            }
+            Err(error) if due => tracing::warn!("the last known pod addresses cannot be saved or read: {error}"),
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Brings the store up to date and returns what it then holds. Unless `all`, only pools that it lacks are written.
+fn save(
+    app: &App,
+    model: &Model,
+    saved: Option<BTreeMap<String, Vec<u8>>>,
+    all: bool,
+) -> Result<BTreeMap<String, Vec<u8>>, StoreError> {
+    let read = || Ok(app.store.range(keys::POOLS)?.1.into_iter().map(|(key, row)| (key, row.value)).collect());
+    let mut saved = saved.map_or_else(read, Ok::<_, StoreError>)?;
+    let mut after = BTreeMap::new();
+    for (pool, _) in model.fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()) {
+        let (cluster, deployment) = &model.fleet.pool_key(pool);
+        let key = format!("{}{cluster}/{deployment}", keys::POOLS);
+        let old = saved.remove(&key);
+        let new = (all || old.is_none()).then(|| encode(&app.discovery, &model.fleet.pool_key(pool))).flatten();
+        if let Some(new) = new.as_ref().filter(|new| Some(*new) != old.as_ref()) {
+            persist::keep_pool(&*app.store, &key, Some(new.clone()), model.term)?;
+        }
+        after.extend(new.or(old).map(|value| (key, value)));
+    }
+    for key in saved.keys() {
+        persist::keep_pool(&*app.store, key, None, model.term)?;
+    }
+    Ok(after)
+}
+
+/// None for a pool that has never had an address.
+fn encode(discovery: &Discovery, key: &PoolKey) -> Option<Vec<u8>> {
+    let pool = discovery.pools.get(key)?;
+    let all = &pool.addresses.published().all;
+    let report = WorkloadReport {
+        namespace: key.1.namespace.clone(),
+        deployment: key.1.name.clone(),
+        replicas: pool.report.replicas,
+        ready: pool.report.ready,
+        running: pool.report.running,
+        has_volume_claims: pool.report.has_volume_claims,
+        addresses_reset: true,
+        added: all.iter().step_by(all.len().div_ceil(ADDRESSES_MAX).max(1)).map(wire::encode_address).collect(),
+        ..WorkloadReport::default()
+    };
+    (!all.is_empty()).then(|| report.encode_to_vec())
+}

@@ -1,0 +1,112 @@
+//! The gRPC service that cluster agents dial.
+
+use super::Discovery;
+use super::desired::desired_state;
+use super::wire::{ReportError, printable};
+use futures::Stream;
+use std::pin::Pin;
+use std::sync::Arc;
+use tidegate_controller::{ClusterUpdate, Input, Model};
+use tidegate_domain::Name;
+use tidegate_identity::{Part, expect};
+use tidegate_proto::v1::cluster_agents_server::ClusterAgents;
+use tidegate_proto::v1::{ClusterReport, DesiredState};
+use tidegate_xds::server::PeerInfo;
+use tokio::sync::{mpsc, watch};
+use tonic::{Request, Response, Status, Streaming};
+
+#[derive(Debug, Clone)]
+pub(crate) struct Agents {
+    pub(crate) discovery: Arc<Discovery>,
+    pub(crate) inputs: mpsc::Sender<Input>,
+}
+
+/// One admitted stream. The response polls it, so it ends when the agent goes.
+struct Session {
+    agents: Agents,
+    cluster: Name,
+    stream: u64,
+    reports: Streaming<ClusterReport>,
+    model: watch::Receiver<Option<Arc<Model>>>,
+    sent: Option<DesiredState>,
+}
+
+#[tonic::async_trait]
+impl ClusterAgents for Agents {
+    type SyncStream = Pin<Box<dyn Stream<Item = Result<DesiredState, Status>> + Send>>;
+
+    async fn sync(&self, request: Request<Streaming<ClusterReport>>) -> Result<Response<Self::SyncStream>, Status> {
+        let identity = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.clone());
+        expect(identity.as_deref(), Part::Cluster, None).map_err(Status::permission_denied)?;
+        let mut reports = request.into_inner();
+        let first = reports.message().await?.ok_or_else(|| Status::invalid_argument("the stream has no report"))?;
+        let cluster =
+            Name::new(&first.cluster).map_err(|error| Status::invalid_argument(printable(&error.to_string())))?;
+        expect(identity.as_deref(), Part::Cluster, Some(cluster.as_str())).map_err(Status::permission_denied)?;
+
+        let mut model = self.discovery.model.subscribe();
+        let current = model.borrow().clone().ok_or_else(|| Status::unavailable("the server is starting"))?;
+        desired_state(&current, &cluster).ok_or_else(|| unknown(&current, &cluster))?;
+        model.mark_changed();
+        let stream = self.discovery.open(&cluster, &current);
+        tracing::info!(%cluster, "cluster agent connected");
+        let session = Session { agents: self.clone(), cluster, stream, reports, model, sent: None };
+        session.agents.take(&session.cluster, stream, first, true).await?;
+        let states = futures::stream::try_unfold(session, |mut session| async move {
+            Ok(session.next().await?.map(|state| (state, session)))
+        });
+        Ok(Response::new(Box::pin(states)))
+    }
+}
+
+impl Agents {
+    async fn take(&self, cluster: &Name, stream: u64, report: ClusterReport, first: bool) -> Result<(), Status> {
+        let stopping = |_| Status::unavailable("the server is shutting down");
+        let slot = self.inputs.reserve().await.map_err(stopping)?;
+        let update = self.discovery.apply(cluster, stream, report).map_err(|error| {
+            tracing::warn!(%cluster, "report refused: {error}");
+            match error {
+                ReportError::Replaced => Status::aborted(error.to_string()),
+                ReportError::Address(_) | ReportError::TooLarge { .. } => Status::invalid_argument(error.to_string()),
+            }
+        })?;
+        slot.send(Input::Cluster(ClusterUpdate { first, ..update }));
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Takes reports until there is another desired state to send; none when the stream is over.
+    async fn next(&mut self) -> Result<Option<DesiredState>, Status> {
+        loop {
+            tokio::select! {
+                report = self.reports.message() => match report? {
+                    Some(report) => self.agents.take(&self.cluster, self.stream, report, false).await?,
+                    None => return Ok(None),
+                },
+                changed = self.model.changed() => {
+                    let Some(model) = changed.ok().and(self.model.borrow_and_update().clone()) else { return Ok(None) };
+                    let state = desired_state(&model, &self.cluster).ok_or_else(|| unknown(&model, &self.cluster))?;
+                    if self.sent.as_ref() != Some(&state) {
+                        return Ok(Some(self.sent.insert(state).clone()));
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        tracing::info!(cluster = %self.cluster, "cluster agent disconnected");
+        self.agents.discovery.close(&self.cluster, self.stream);
+    }
+}
+
+fn unknown(model: &Model, cluster: &Name) -> Status {
+    let known: Vec<&str> = model.fleet.kubernetes.clusters.iter().map(|c| c.name.as_str()).collect();
+    Status::permission_denied(format!(
+        "the fleet has no cluster `{cluster}`; declare a document of kind Cluster with this name, or set --cluster to one of: [{}]",
+        known.join(", ")
+    ))
+}

@@ -1,0 +1,93 @@
+//! Checks and converts what a cluster agent sends.
+
+use std::net::{IpAddr, SocketAddr};
+use tidegate_controller::AddressChange;
+use tidegate_domain::{DeploymentName, PoolObservation, PoolProblem, ProblemKind};
+use tidegate_proto::v1::WorkloadReport;
+use tidegate_proto::v1::workload_problem::Kind;
+
+/// The most characters of an agent's message that are kept.
+const TEXT_MAX: usize = 400;
+/// The most problems of one workload that are kept.
+const PROBLEMS_MAX: usize = 8;
+
+/// The reason why a report was refused. Nothing of it was applied, and its stream ends.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ReportError {
+    #[error("another agent has connected for this cluster; run one cluster-agent per cluster")]
+    Replaced,
+    #[error("an address of {0} is malformed; run a cluster-agent of this server's version")]
+    Address(DeploymentName),
+    #[error(
+        "the report exceeds {workloads} workloads per cluster or {addresses} addresses per workload; use `reach: gateway`"
+    )]
+    TooLarge { workloads: usize, addresses: usize },
+}
+
+/// One workload of a report: its name, the report without addresses, and the change of these.
+pub(super) type Workload = (DeploymentName, WorkloadReport, AddressChange);
+
+pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportError> {
+    let deployment = DeploymentName { namespace: printable(&report.namespace), name: printable(&report.deployment) };
+    let decode = |all: Vec<Vec<u8>>| -> Result<Vec<SocketAddr>, ReportError> {
+        all.iter().map(|bytes| decode_address(bytes).ok_or_else(|| ReportError::Address(deployment.clone()))).collect()
+    };
+    let change = AddressChange {
+        reset: report.addresses_reset,
+        added: decode(std::mem::take(&mut report.added))?,
+        removed: decode(std::mem::take(&mut report.removed))?,
+        ready: report.ready,
+    };
+    report.problems.truncate(PROBLEMS_MAX);
+    report.problems.iter_mut().for_each(|problem| problem.message = printable(&problem.message));
+    Ok((deployment, report, change))
+}
+
+pub(super) fn observation(report: &WorkloadReport, fresh: bool, has_address: bool) -> PoolObservation {
+    let problems = report.problems.iter().map(|problem| {
+        let kind = match problem.kind() {
+            Kind::Missing => ProblemKind::Missing,
+            Kind::Permission => ProblemKind::Permission,
+            Kind::Quota => ProblemKind::Quota,
+            Kind::Unschedulable => ProblemKind::Unschedulable,
+            Kind::NotStarting => ProblemKind::NotStarting,
+            Kind::Conflict => ProblemKind::Conflict,
+            Kind::WriteRefused => ProblemKind::WriteRefused,
+            Kind::Warning | Kind::Unspecified => ProblemKind::Warning,
+        };
+        PoolProblem { kind, message: problem.message.clone() }
+    });
+    PoolObservation {
+        fresh,
+        replicas: report.replicas,
+        ready: report.ready,
+        running: report.running,
+        has_address,
+        node_headroom: report.node_headroom,
+        replicas_max: report.replicas_max,
+        disruptions_allowed: report.disruptions_allowed,
+        autoscaler_min: report.autoscaler_min,
+        has_volume_claims: report.has_volume_claims,
+        problems: problems.collect(),
+    }
+}
+
+/// Text from a cluster, fit for a terminal and the journal.
+pub(super) fn printable(text: &str) -> String {
+    text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+fn decode_address(bytes: &[u8]) -> Option<SocketAddr> {
+    let (ip, port) = bytes.split_last_chunk()?;
+    let ip = <[u8; 4]>::try_from(ip).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(ip).map(IpAddr::from)).ok()?;
+    Some(SocketAddr::new(ip, u16::from_be_bytes(*port))).filter(|address| address.port() > 0)
+}
+
+pub(super) fn encode_address(address: &SocketAddr) -> Vec<u8> {
+    let mut bytes = match address.ip() {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    };
+    bytes.extend(address.port().to_be_bytes());
+    bytes
+}

@@ -1,0 +1,127 @@
+//! Clusters and workloads, as this server observes them.
+
+use super::Answered;
+use super::auth::Caller;
+use crate::app::App;
+use axum::Json;
+use axum::extract::State;
+use std::sync::Arc;
+use tidegate_api as api;
+use tidegate_controller::Model;
+use tidegate_domain::{Alarm, Placement, PoolIx, PoolStatus, ProblemKind, Reach, WorkloadRole};
+
+#[utoipa::path(get, path = "/v1/clusters", responses((status = 200, body = api::Clusters)))]
+pub(super) async fn clusters(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Clusters> {
+    let model = app.model()?;
+    let fleet = &model.fleet;
+    let lines = fleet.kubernetes.clusters.iter().enumerate().map(|(i, cluster)| {
+        let (agent, observed) =
+            (app.discovery.agent(&cluster.name), model.pods.clusters.get(i).cloned().unwrap_or_default());
+        let pools = || fleet.pools().filter(|(_, pool)| pool.cluster.at() == i).map(|(pool, _)| pool);
+        let ready: std::collections::BTreeMap<_, u32> = pools()
+            .filter_map(|p| Some((&fleet.placement_of(p).deployment, model.pods.pools.get(p.at())?.ready)))
+            .collect();
+        let state = match (agent.connected, observed.is_current()) {
+            (true, true) => "ok",
+            (true, false) if !observed.api_error.is_empty() => "api_unreachable",
+            _ => "agent_unreachable",
+        };
+        let region = &fleet.regions[cluster.region.at()];
+        api::ClusterLine {
+            name: cluster.name.to_string(),
+            region: region.name.to_string(),
+            jurisdiction: region.jurisdiction.to_string(),
+            reach: if cluster.reach == Reach::Pods { "pods" } else { "gateway" }.to_owned(),
+            state: state.to_owned(),
+            api_age_ms: observed.age.0,
+            api_error: observed.api_error,
+            agent_version: agent.version,
+            pods_max: cluster.pods_max,
+            wanted: pools().filter_map(|pool| model.plan.as_ref()?.replicas_of(pool)).fold(0, u32::saturating_add),
+            ready: ready.into_values().fold(0, u32::saturating_add),
+            free: agent.free.map(|f| api::FreeCapacity {
+                nodes: f.nodes,
+                pods: f.pods,
+                cpu_millis: f.cpu_millis,
+                memory_bytes: f.memory_bytes,
+            }),
+        }
+    });
+    Ok(Json(api::Clusters { api_version: api::VERSION.to_owned(), clusters: lines.collect() }))
+}
+
+#[utoipa::path(get, path = "/v1/workloads", responses((status = 200, body = api::Workloads)))]
+pub(super) async fn workloads(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Workloads> {
+    let model = app.model()?;
+    let placements = model.fleet.kubernetes.placements.iter().enumerate();
+    let workloads = placements.map(|(i, placement)| workload(&app, &model, i, placement)).collect();
+    Ok(Json(api::Workloads { api_version: api::VERSION.to_owned(), workloads }))
+}
+
+fn workload(app: &App, model: &Model, index: usize, placement: &Placement) -> api::WorkloadLine {
+    let fleet = &model.fleet;
+    let (sizing, splits) = match placement.role {
+        WorkloadRole::Server { per_pod, standby, .. } => (
+            format!("{per_pod} per pod, {standby} standby, at least {} per cluster", placement.min_replicas),
+            &placement.classes[..],
+        ),
+        WorkloadRole::Worker { replicas, safe_to_run_twice } => {
+            let twice = if safe_to_run_twice { "safe to run twice" } else { "never run twice" };
+            (format!("a worker with {replicas} replicas, {twice}"), &[][..])
+        }
+    };
+    let waits = model
+        .report
+        .splits
+        .iter()
+        .filter(|split| splits.contains(&split.class) && fleet.permits_group(split.class, split.group))
+        .flat_map(|split| {
+            let name = format!("{} at {}", fleet.class_name(split.class), fleet.groups[split.group.at()].name);
+            split.waits.iter().map(move |wait| format!("{name}: {}", tidegate_kernel::why::sentence(wait, fleet)))
+        });
+    api::WorkloadLine {
+        name: placement.name.clone(),
+        classes: placement.classes.iter().map(|class| fleet.class_name(*class)).collect(),
+        namespace: placement.deployment.namespace.clone(),
+        deployment: placement.deployment.name.clone(),
+        scaled_by: placement.scaled_by.as_str().to_owned(),
+        sizing,
+        waits: waits.collect(),
+        clusters: fleet.pools_of(index.into()).map(|pool| pool_line(app, model, pool)).collect(),
+    }
+}
+
+fn pool_line(app: &App, model: &Model, pool: PoolIx) -> api::PodPoolLine {
+    let (fleet, cluster) = (&model.fleet, model.fleet.cluster_of(pool));
+    let (live, addresses) = app.discovery.report(&fleet.pool_key(pool)).unwrap_or_default();
+    let report = model.report.pools.get(pool.at());
+    let status = report.map_or(PoolStatus::Unreachable, |report| report.status);
+    let alarms = model.alarms.iter().filter_map(|line| match &line.alarm {
+        Alarm::Workload { pool: of, problem } if *of == pool => Some(problem),
+        _ => None,
+    });
+    let observed = model.pods.pools.get(pool.at()).filter(|_| status != PoolStatus::Forbidden);
+    let warnings =
+        observed.into_iter().flat_map(|o| &o.problems).filter(|problem| problem.kind == ProblemKind::Warning);
+    let problems = alarms
+        .chain(warnings)
+        .map(|p| api::ProblemLine { kind: p.kind.as_str().to_owned(), message: p.message.clone() });
+    let idle = model.state.pools.get(pool.at()).is_some_and(|state| state.idle);
+    api::PodPoolLine {
+        cluster: cluster.name.to_string(),
+        region: fleet.regions[cluster.region.at()].name.to_string(),
+        permitted: !tidegate_kernel::is_forbidden(fleet, &model.mask, pool),
+        wanted: model.plan.as_ref().and_then(|plan| plan.replicas_of(pool)),
+        replicas: live.replicas,
+        ready: live.ready,
+        unschedulable: live.unschedulable,
+        terminating: live.terminating,
+        addresses: if idle { 0 } else { addresses as u32 },
+        serving: report.map_or(0, |report| report.serving),
+        incoming: report.map_or(0, |report| report.incoming),
+        standby: report.map_or(0, |report| report.standby),
+        state: status.as_str().to_owned(),
+        reason: tidegate_kernel::why::pool_sentence(status, fleet.placement_of(pool)),
+        problems: problems.collect(),
+    }
+}

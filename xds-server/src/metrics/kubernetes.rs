@@ -1,0 +1,43 @@
+//! The metrics of clusters and workloads.
+
+use super::{Maker, SERIES_MAX, int};
+use tidegate_controller::Model;
+use tidegate_domain::Alarm;
+
+pub(super) fn export(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
+    let fleet = &model.fleet;
+    let age = make.vec(
+        "cluster_api_age_milliseconds",
+        "Time since the cluster's API last answered its agent.",
+        &["cluster"],
+    )?;
+    for (cluster, observed) in fleet.kubernetes.clusters.iter().zip(&model.pods.clusters) {
+        age.with_label_values(&[cluster.name.as_str()]).set(int(observed.age.0));
+    }
+    let help = "Pods of a workload in a cluster: wanted, ready, running, and needed as serving, incoming or standby.";
+    let pods = make.vec("workload_pods", help, &["workload", "cluster", "state"])?;
+    let pools = fleet.pools().zip(&model.pods.pools).zip(&model.report.pools);
+    for (((pool, _), observed), report) in pools.take(SERIES_MAX / 6) {
+        let counts = [
+            ("wanted", model.plan.as_ref().and_then(|plan| plan.replicas_of(pool))),
+            ("ready", Some(observed.ready)),
+            ("running", Some(observed.running)),
+            ("serving", Some(report.serving)),
+            ("incoming", Some(report.incoming)),
+            ("standby", Some(report.standby)),
+        ];
+        let (workload, cluster) = (fleet.placement_of(pool).name.as_str(), fleet.cluster_of(pool).name.as_str());
+        for (state, count) in counts.into_iter().filter_map(|(state, count)| Some((state, count?))) {
+            pods.with_label_values(&[workload, cluster, state]).set(count.into());
+        }
+    }
+    let problems =
+        make.vec("workload_problems", "Problems of a workload in a cluster.", &["workload", "cluster", "kind"])?;
+    for line in model.alarms.iter().take(SERIES_MAX) {
+        if let Alarm::Workload { pool, problem } = &line.alarm {
+            let (workload, cluster) = (&fleet.placement_of(*pool).name, &fleet.cluster_of(*pool).name);
+            problems.with_label_values(&[workload, cluster.as_str(), problem.kind.as_str()]).inc();
+        }
+    }
+    Ok(())
+}
