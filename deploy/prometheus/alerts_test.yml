@@ -130,6 +130,15 @@ tests:
         alertname: TidegateNoPlace
         exp_alerts: []
       - eval_time: 5m
+        alertname: TidegateClusterUnreachable
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: TidegateWorkloadProblem
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: TidegateForbiddenPods
+        exp_alerts: []
+      - eval_time: 5m
         alertname: TidegateDoubt
         exp_alerts: []
       - eval_time: 5m
@@ -548,6 +557,45 @@ tests:
               summary: '2 classes have no place where they may be served'
               description: 'Their requests are answered 503.'
               runbook: 'docs/runbooks/no-place.md'
+  - name: TidegateClusterUnreachable fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_cluster_api_age_milliseconds{instance="s1",cluster="nl"}', values: '20000x80' }
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TidegateClusterUnreachable
+        exp_alerts:
+          - exp_labels: { instance: "s1", cluster: "nl", severity: "ticket" }
+            exp_annotations:
+              summary: 'Cluster nl does not report'
+              description: "Its traffic and replicas are left as they are. It cannot start pods for an outage elsewhere."
+              runbook: 'docs/runbooks/cluster-unreachable.md'
+  - name: TidegateWorkloadProblem fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_workload_problems{instance="s1",workload="payroll/eu",cluster="nl",kind="quota"}', values: '1x80' }
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TidegateWorkloadProblem
+        exp_alerts:
+          - exp_labels: { instance: "s1", workload: "payroll/eu", cluster: "nl", kind: "quota", severity: "ticket" }
+            exp_annotations:
+              summary: 'payroll/eu has a problem in nl: quota'
+              description: "The workload may not get the pods that it needs there."
+              runbook: 'docs/runbooks/workload-problem.md'
+  - name: TidegateForbiddenPods fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_workload_problems{instance="s1",workload="payroll/eu",cluster="be",kind="forbidden"}', values: '1x80' }
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TidegateForbiddenPods
+        exp_alerts:
+          - exp_labels: { instance: "s1", workload: "payroll/eu", cluster: "be", kind: "forbidden", severity: "page" }
+            exp_annotations:
+              summary: 'payroll/eu has pods in be, which residency forbids'
+              description: "They get no traffic from Tidegate, but they may read the class's data by themselves."
+              runbook: 'docs/runbooks/forbidden-pods.md'
   - name: TidegateDoubt fires
     interval: 5s
     input_series:

@@ -61,6 +61,7 @@ fn wire(revision: u8, ports: &[u16]) -> v1::TargetList {
             healthy_after: 2,
             user_path: None,
         }),
+        sample: Vec::new(),
     };
     let targets = ports.iter().enumerate().map(target).collect();
     v1::TargetList { format: 1, revision: vec![revision; 32], targets, references: vec![], peers: vec![] }
@@ -101,6 +102,7 @@ fn target_lists_keep_their_bytes() {
             user_path: None,
         }),
         assigned,
+        sample: Vec::new(),
     };
     let reference = |name: &str, address: &str, network: &str| v1::ReferenceHost {
         name: name.to_owned(),
@@ -251,6 +253,7 @@ async fn refused_hung_and_erring_targets_fail_and_come_back() {
         port,
         check: check(),
         assigned: true,
+        sample: Vec::new(),
     };
     // The second one by name.
     let targets = vec![target("127.0.0.1", first_port), target("localhost", second_port), target("127.0.0.1", refused)];
@@ -338,7 +341,14 @@ async fn a_service_whose_health_path_alone_answers_is_told_by_its_user_path() {
         timeout: Millis(1_000),
     };
     let check = Check { user_path: Some(user_path), ..check() };
-    let target = Target { endpoint: "e".to_owned(), host: "127.0.0.1".to_owned(), port, check, assigned: true };
+    let target = Target {
+        endpoint: "e".to_owned(),
+        host: "127.0.0.1".to_owned(),
+        port,
+        check,
+        assigned: true,
+        sample: Vec::new(),
+    };
     let list = List { revision: Revision([9; 32]), targets: vec![target], references: vec![], peers: vec![] };
     let (_lists, lists_in) = watch::channel(Some(Arc::new(list)));
     let (engine, mut reports) = engine();

@@ -251,7 +251,8 @@ impl Controller {
         let first = self.live.as_ref().filter(|_| self.state.plan.is_none() && self.asks.is_empty());
         if self.pending.is_none() && first.is_some_and(|live| self.clusters.are_awaited(&live.fleet, now.mono)) {
             if self.due(now) {
-                self.sense(now);
+                self.keep_edges(&self.view(&self.intents, now), false, now.mono);
+                self.unmark(now);
             }
             return;
         }

@@ -35,7 +35,22 @@ fn class(database: &Database, fleet: &Fleet) -> Option<ClassIx> {
 pub(crate) fn known_now(database: &Database, model: &Model) -> Known {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let paused = !model.intents.automation.safety.is_on(Wall(i64::try_from(now).unwrap_or(i64::MAX)));
-    Known { paused, ..known(database, &model.fleet, &model.mask, &model.verdicts) }
+    let mut known = known(database, &model.fleet, &model.mask, &model.verdicts);
+    for (seen, member) in known.members.iter_mut().zip(&database.members) {
+        let region = member.region.as_ref().and_then(|name| model.fleet.region(name));
+        if seen.health == Health::Unknown && region.is_some_and(|region| is_idle_and_reporting(model, region)) {
+            seen.health = Health::Healthy;
+        }
+    }
+    Known { paused, ..known }
+}
+
+/// A region whose clusters are scaled to zero has nothing to probe, and so no verdict. A report from there shows that it
+/// is alive, so a standby in it stays eligible.
+fn is_idle_and_reporting(model: &Model, region: RegionIx) -> bool {
+    let mut clusters = model.fleet.kubernetes.clusters.iter().zip(&model.pods.clusters);
+    model.verdicts.iter().all(|verdict| verdict.accused != Accused::Region(region))
+        && clusters.any(|(cluster, observed)| cluster.region == region && observed.is_current())
 }
 
 /// What the fleet knows of a database's members.

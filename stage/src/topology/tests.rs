@@ -137,6 +137,7 @@ pub(crate) fn fleet() -> Fleet {
             .map(|(g, j, a)| ClientGroup { name: name(g), area: AreaIx::from(*a), jurisdiction: law(j) })
             .collect(),
         rules: Rules::default(),
+        kubernetes: Default::default(),
     }
 }
 

@@ -622,7 +622,16 @@ fn what_if_is_asked_of_a_server_where_no_configuration_is_named() {
         let (before, after) =
             (vec![split(&[("aws/eu-central-1", 10_000)])], vec![split(&[("azure/westeurope", 10_000)])]);
         let lost = vec!["aws".to_owned(), "gcp/europe-west4".to_owned()];
-        json(&WhatIf { api_version: VERSION.to_owned(), lost, before, after, gaps, databases: Vec::new(), cost: None })
+        json(&WhatIf {
+            api_version: VERSION.to_owned(),
+            lost,
+            before,
+            after,
+            gaps,
+            databases: Vec::new(),
+            cost: None,
+            pod_starts: Vec::new(),
+        })
     });
     let verb = ["plan", "--lose", "aws", "--lose", "gcp/europe-west4", "--server", &server];
     let table = run(&verb);

@@ -21,6 +21,7 @@ fn wire() -> v1::TargetList {
             healthy_after: 2,
             user_path: None,
         }),
+        sample: Vec::new(),
     };
     v1::TargetList { format: 1, revision: vec![1; 32], targets: vec![target], references: vec![], peers: vec![] }
 }
@@ -173,6 +174,7 @@ fn what_is_handed_out_is_taken_and_says_what_the_fleet_says() {
         &fleet,
         &Assignment { regions: vec![true, false], apis: vec![true] },
         &["10.0.0.8:7946".to_owned(), "no address".to_owned()],
+        &Default::default(),
     );
     let list = List::try_from(&wire).unwrap();
     assert_eq!(list.revision, fleet.revision);

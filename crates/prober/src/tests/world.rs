@@ -25,6 +25,7 @@ pub(crate) fn target(endpoint: &str, interval: u64) -> Target {
             user_path: None,
         },
         assigned: true,
+        sample: Vec::new(),
     }
 }
 

@@ -207,6 +207,7 @@ impl Draw {
                 port: d.u16(),
                 check: d.check(),
             }),
+            kubernetes: Default::default(),
         }
     }
     pub(crate) fn mask(&mut self) -> Mask {
@@ -281,6 +282,7 @@ impl Draw {
             intents: self.intents(),
             wall: self.wall(),
             lost_members: self.list(|d| LostMember { vantage: VantageIx(d.u16()), since: d.mono() }),
+            pods: Default::default(),
         }
     }
     pub(crate) fn plan(&mut self) -> Plan {
@@ -298,6 +300,7 @@ impl Draw {
                 spill: d.rings(),
             }),
             endpoints_out: self.list(Draw::endpoint),
+            replicas: Vec::new(),
         }
     }
     fn api_trouble(&mut self) -> ApiTrouble {
@@ -376,6 +379,7 @@ impl Draw {
             unheard: self.list(|d| Unheard { provider: ProviderIx(d.u16()), until: d.some(Draw::mono) }),
             received: self.list(Draw::received),
             followed: self.list(Draw::followed),
+            pools: Vec::new(),
         }
     }
     fn traffic(&mut self) -> Traffic {
@@ -527,6 +531,7 @@ impl Draw {
                 8 => Alarm::Followed { service: ServiceIx(d.u32()) },
                 _ => Alarm::PlanRefused { fault: d.text() },
             }),
+            pools: Vec::new(),
         }
     }
     pub(crate) fn input(&mut self) -> CycleInput {

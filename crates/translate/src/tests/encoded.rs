@@ -133,7 +133,7 @@ fn large(count: usize) -> (Fleet, Plan) {
             ));
         }
     }
-    let plan = Plan { fleet: fleet.revision, splits, endpoints_out: Vec::new() };
+    let plan = Plan { fleet: fleet.revision, splits, endpoints_out: Vec::new(), replicas: Vec::new() };
     (fleet, plan)
 }
 

@@ -150,5 +150,6 @@ pub(crate) fn plan(fleet: &Fleet) -> Plan {
             refused(OPEN, EDGE_US, Serving::NoPlace),
         ],
         endpoints_out: vec![EndpointIx(1)],
+        replicas: Vec::new(),
     }
 }
