@@ -16,6 +16,11 @@ spec:
     spec:
       serviceAccountName: cluster-agent
       priorityClassName: system-cluster-critical
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532 # The Secret's files belong to root, and this group may read them.
       # Leave a failed node sooner than the default five minutes.
       tolerations:
         - { key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 10 }
@@ -43,8 +48,6 @@ spec:
             requests: { cpu: 100m, memory: 128Mi }
             limits: { memory: 512Mi }
           securityContext:
-            # The agent refuses a key that its group can read, and a Secret's files always belong to root.
-            runAsUser: 0
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
@@ -53,4 +56,4 @@ spec:
             - { name: tls, mountPath: /etc/tidegate, readOnly: true }
       volumes:
         - name: tls
-          secret: { secretName: cluster-agent-tls, defaultMode: 0400 }
+          secret: { secretName: cluster-agent-tls, defaultMode: 0440 }

@@ -2,7 +2,8 @@
 
 use crate::Fault;
 use crate::who::{Mapped, Part};
-use std::os::unix::fs::PermissionsExt;
+use nix::unistd::{Gid, getegid, getgroups};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// What a program speaks TLS with. All files are PEM, and are read again when they change.
@@ -81,14 +82,25 @@ fn open(path: &Path) -> Result<String, Fault> {
     std::fs::read_to_string(path).map_err(|e| Fault(format!("{} cannot be read: {e}", path.display())))
 }
 
-/// Reads a file whose mode lets nobody but its owner in.
+/// Whether only the owner has access. As in PostgreSQL, a file of root may also be readable by its group, if this
+/// process belongs to that: Kubernetes mounts Secrets that way for a pod with `fsGroup`.
+pub(crate) fn is_private(mode: u32, owned_by_root: bool, in_own_group: bool) -> bool {
+    let forbidden = if owned_by_root && in_own_group { 0o037 } else { 0o077 };
+    mode & forbidden == 0
+}
+
+fn is_own_group(group: Gid) -> bool {
+    group == getegid() || getgroups().is_ok_and(|groups| groups.contains(&group))
+}
+
+/// Reads a file that only its owner can access, or that root shares read-only with a group of this process.
 ///
 /// # Errors
 /// [`Fault`] with the file and its mend.
 pub fn secret(path: &Path) -> Result<String, Fault> {
     let shown = path.display();
     let about = std::fs::metadata(path).map_err(|e| Fault(format!("{shown} cannot be read: {e}")))?;
-    if about.permissions().mode() & 0o077 != 0 {
+    if !is_private(about.mode(), about.uid() == 0, is_own_group(about.gid().into())) {
         return Err(Fault(format!("{shown} can be read by others: chmod 600 {shown}")));
     }
     open(path)

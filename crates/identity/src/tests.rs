@@ -255,7 +255,7 @@ fn faults_name_the_file_and_the_mend() {
     assert!(missing.contains("--tls-cert is missing"), "{missing}");
     let nowhere = wrong(Access { tls_ca: Some("/nowhere/ca.pem".into()), ..access.clone() });
     assert!(nowhere.contains("/nowhere/ca.pem cannot be read"), "{nowhere}");
-    fs::set_permissions(&cert, fs::Permissions::from_mode(0o640)).unwrap();
+    fs::set_permissions(&cert, fs::Permissions::from_mode(0o644)).unwrap();
     let open = wrong(access.clone());
     assert!(open.contains(&format!("chmod 600 {}", cert.display())), "{open}");
     // A part that is of use alone comes up all the same, and takes the files when they are mended.
@@ -265,6 +265,14 @@ fn faults_name_the_file_and_the_mend() {
     waiting.look();
     assert!(waiting.ends().is_some() && shows(&waiting, "tidegate_certificate_files_refused 0"), "{}", waiting.page());
     assert!(Identity::open(&Access::default(), Part::Server, None).unwrap().is_none(), "plain text");
+}
+
+#[test]
+fn group_may_read_a_key_only_if_root_shares_it_with_this_process() {
+    use crate::access::is_private;
+    assert!(is_private(0o600, false, false) && is_private(0o440, true, true) && is_private(0o640, true, true));
+    assert!(!is_private(0o440, false, true) && !is_private(0o440, true, false));
+    assert!([0o660, 0o650, 0o644, 0o602].iter().all(|mode| !is_private(*mode, true, true)));
 }
 
 #[test]
