@@ -1,10 +1,12 @@
 //! The watches of one cluster, shared between workloads, and its free capacity.
 
+use crate::access::PatchAccess;
 use crate::capacity::{Capacity, Node};
 use crate::client::Client;
 use crate::object::Projection;
 use crate::pods::Pod;
 use crate::resolver::Resolver;
+use crate::scalable::Scalable;
 use crate::store::ListState;
 use crate::watch::Watch;
 use arc_swap::ArcSwapOption;
@@ -24,7 +26,7 @@ const CAPACITY_EVERY: Duration = Duration::from_millis(250);
 pub struct Cluster {
     client: Client,
     changed: Arc<Notify>,
-    /// Watches by namespace and resolvers by hostname. Each runs for as long as a tracker holds it.
+    /// Watches by namespace, resolvers by hostname and access reviews by object. Each runs while a tracker holds it.
     shared: DashMap<(TypeId, String), Weak<dyn Any + Send + Sync>>,
     pub(crate) nodes: Arc<Watch<Node>>,
     pub(crate) pods: Arc<Watch<Pod>>,
@@ -56,6 +58,11 @@ impl Cluster {
 
     pub(crate) fn resolver(&self, hostname: &str) -> Arc<Resolver> {
         self.share(hostname, || Resolver::start(hostname.to_owned(), Arc::clone(&self.changed)))
+    }
+
+    pub(crate) fn patch_access(&self, object: &Scalable) -> Arc<PatchAccess> {
+        let start = || PatchAccess::start(self.client.kube.clone(), object, Arc::clone(&self.changed));
+        self.share(&object.to_string(), start)
     }
 
     fn share<T: Any + Send + Sync>(&self, name: &str, start: impl FnOnce() -> T) -> Arc<T> {

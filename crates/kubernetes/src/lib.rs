@@ -5,6 +5,7 @@
 
 #![deny(missing_docs)]
 
+mod access;
 mod addresses;
 mod capacity;
 mod client;

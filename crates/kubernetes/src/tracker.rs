@@ -1,5 +1,6 @@
 //! Turns the cached objects of one workload into its report.
 
+use crate::access::PatchAccess;
 use crate::addresses::AddressSet;
 use crate::capacity::{Capacity, Node, Scheduling};
 use crate::cluster::{Cluster, has_view};
@@ -55,6 +56,7 @@ pub struct Tracker {
     slices: Option<Arc<Watch<Slice>>>,
     gateways: Option<Arc<Watch<Service>>>,
     resolvers: Vec<Arc<Resolver>>,
+    access: Vec<Arc<PatchAccess>>,
     ready: ReadyPods,
     counts: PodCounts,
     headroom: Option<(Arc<Capacity>, Scheduling, u32)>,
@@ -97,6 +99,7 @@ impl Tracker {
             slices: serves.then(|| cluster.watch(namespace)),
             gateways: spec.gateway.as_ref().map(|gateway| cluster.watch(&gateway.namespace)),
             resolvers: Vec::new(),
+            access: Vec::new(),
             ready: ReadyPods::default(),
             counts: PodCounts::default(),
             headroom: None,
@@ -119,6 +122,7 @@ impl Tracker {
         let addresses = self.addresses(cluster, &mut found)?;
         let deployment = self.deployments.first(&name);
         let targets = self.targets(deployment.as_deref());
+        self.check_access(cluster, &targets, &mut found)?;
         let mut report = WorkloadReport {
             ready: if self.services.is_some() { self.ready.count() } else { self.counts.ready },
             running: self.counts.running,
@@ -201,6 +205,19 @@ impl Tracker {
             });
         }
         Some(ips.into_iter().map(|ip| SocketAddr::new(ip, port.port)).collect())
+    }
+
+    /// Reports the objects that scaling would write and the agent may not patch. `None` during a first review.
+    fn check_access(&mut self, cluster: &Cluster, targets: &Targets, found: &mut Vec<WorkloadProblem>) -> Option<()> {
+        let scaler = if self.spec.forbidden { Scaler::Nobody } else { self.spec.scaler() };
+        let deployment = targets.deployment.iter().filter(|_| matches!(scaler, Scaler::Tidegate | Scaler::Hpa));
+        let autoscaler = targets.autoscaler.iter().filter(|_| matches!(scaler, Scaler::Hpa | Scaler::Keda));
+        let objects = deployment.chain(autoscaler);
+        self.access = objects.clone().map(|object| cluster.patch_access(object)).collect();
+        for (object, access) in objects.zip(&self.access) {
+            found.extend(access.is_denied()?.then(|| problems::write_denied(object)));
+        }
+        Some(())
     }
 
     fn autoscaler_state(&self) -> Option<ListState> {

@@ -215,6 +215,42 @@ impl<T: Projection> Watcher<T> {
 mod tests {
     use super::ListState::{Current, Denied, Failing, NotServed, Pending, Stale};
     use super::*;
+    use crate::scalable::Deployment;
+    use serde_json::{Value, json};
+    use tokio::sync::{mpsc, oneshot};
+
+    /// The API's requests, each with its query and the sender of its response.
+    type FakeApi = mpsc::UnboundedReceiver<(String, oneshot::Sender<Value>)>;
+
+    fn fake_api() -> (kube::Client, FakeApi) {
+        let (sender, requests) = mpsc::unbounded_channel();
+        let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+            let (respond, response) = oneshot::channel::<Value>();
+            sender.send((request.uri().query().unwrap_or_default().to_owned(), respond)).unwrap();
+            let body = |json| kube::client::Body::from(format!("{json}\n").into_bytes());
+            async move { response.await.map(|json| http::Response::new(body(json))) }
+        });
+        (kube::Client::new(service, "default"), requests)
+    }
+
+    #[tokio::test]
+    async fn expired_watch_keeps_its_objects_until_a_new_list_replaces_them() {
+        let (client, mut api) = fake_api();
+        let watch = Watch::<Deployment>::start(client, Some("payroll"), Arc::default());
+        let list =
+            |version, name| json!({"metadata": {"resourceVersion": version}, "items": [{"metadata": {"name": name}}]});
+        api.recv().await.unwrap().1.send(list("7", "old")).unwrap();
+        let expired = json!({"type": "ERROR", "object": {"status": "Failure", "reason": "Expired", "code": 410}});
+        api.recv().await.unwrap().1.send(expired).unwrap();
+
+        let (query, respond) = api.recv().await.unwrap();
+        assert!(!query.contains("watch") && !query.contains("resourceVersion"), "{query}");
+        assert!(watch.state() == Stale && watch.first("old").is_some());
+        respond.send(list("90", "new")).unwrap();
+        let (query, _respond) = api.recv().await.unwrap();
+        assert!(query.contains("watch=true") && query.contains("resourceVersion=90"), "{query}");
+        assert!(watch.first("old").is_none() && watch.first("new").is_some());
+    }
 
     #[test]
     fn errors_of_a_restarting_api_server_count_only_after_a_grace_period() {

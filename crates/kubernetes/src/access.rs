@@ -1,0 +1,64 @@
+//! Periodic review of the permission to patch an object, so that its absence shows before a move needs it.
+
+use crate::scalable::Scalable;
+use arc_swap::ArcSwapOption;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio_util::task::AbortOnDropHandle;
+
+const PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+const REFRESH_ALLOWED: Duration = Duration::from_secs(60);
+const REFRESH_OTHERWISE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Reviews one object until it is dropped.
+#[derive(Debug)]
+pub(crate) struct PatchAccess {
+    denied: Arc<ArcSwapOption<bool>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl PatchAccess {
+    pub(crate) fn start(client: kube::Client, object: &Scalable, changed: Arc<Notify>) -> Self {
+        let resource = object.kind.resource();
+        // The name matters: a Role may be limited to `resourceNames`.
+        let attributes = json!({
+            "verb": "patch",
+            "group": resource.group,
+            "resource": resource.plural,
+            "namespace": object.namespace,
+            "name": object.name,
+        });
+        let body = json!({"spec": {"resourceAttributes": attributes}}).to_string();
+        let denied = Arc::new(ArcSwapOption::empty());
+        let latest = Arc::clone(&denied);
+        let task = tokio::spawn(async move {
+            loop {
+                let (allowed, before) = (review(&client, &body).await, latest.load().as_deref().copied());
+                // A review that fails proves nothing, and must not block scaling.
+                let denied = allowed.map_or(before == Some(true), |allowed| !allowed);
+                if before != Some(denied) {
+                    latest.store(Some(Arc::new(denied)));
+                    changed.notify_one();
+                }
+                tokio::time::sleep(if allowed == Some(true) { REFRESH_ALLOWED } else { REFRESH_OTHERWISE }).await;
+            }
+        });
+        Self { denied, _task: AbortOnDropHandle::new(task) }
+    }
+
+    /// `None` during the first review.
+    pub(crate) fn is_denied(&self) -> Option<bool> {
+        self.denied.load().as_deref().copied()
+    }
+}
+
+/// Whether the request is allowed; `None` if the API or its authorizer gives no answer.
+async fn review(client: &kube::Client, body: &str) -> Option<bool> {
+    let request = http::Request::post(PATH).header("content-type", "application/json").body(body.into()).ok()?;
+    let answer: Value = tokio::time::timeout(TIMEOUT, client.request(request)).await.ok()?.ok()?;
+    let status = &answer["status"];
+    status["allowed"].as_bool().filter(|allowed| *allowed || status["evaluationError"].is_null())
+}
