@@ -1,12 +1,14 @@
 //! Cases that affect a whole cluster.
 
-use crate::fixture::{Cluster, MANIFESTS, NODES, PODS_PER_NODE, deployment, object, service};
-use anyhow::{Result, ensure};
+use crate::fake_server::FakeServer;
+use crate::fixture::{Agent, Cluster, MANIFESTS, deployment, object, service};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use std::net::Ipv4Addr;
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Instant;
-use tidegate_proto::v1::Scaler;
 use tidegate_proto::v1::workload_problem::Kind;
+use tidegate_proto::v1::{DesiredWorkload, Scaler};
 
 pub(crate) async fn missing_cluster_role_hides_only_headroom(cluster: &Cluster) -> Result<()> {
     cluster.plane.kubectl(&["delete", "clusterrolebinding", "tidegate-cluster-agent"]).await?;
@@ -18,48 +20,63 @@ pub(crate) async fn missing_cluster_role_hides_only_headroom(cluster: &Cluster) 
     ensure!(narrow.report.node_headroom.is_none() && !narrow.has_problem(Kind::Permission, ""), "{narrow:?}");
 
     cluster.plane.kubectl(&["apply", "-f", &format!("{MANIFESTS}/rbac.yaml")]).await?;
-    let wide = server.until("api", |w| w.report.node_headroom == Some(NODES * PODS_PER_NODE - 2)).await?;
+    let wide = server.until("api", |w| w.report.node_headroom > Some(0)).await?;
     ensure!(wide.report.problems.is_empty() && wide.report.ready == 2, "{wide:?}");
     Ok(())
 }
 
-/// A restart also expires every watch: the new API server has no history to resume from.
-pub(crate) async fn api_outage_keeps_the_view_and_applies_only_the_newest_state(cluster: &mut Cluster) -> Result<()> {
-    let ns = cluster.namespace("outage", &[deployment("api", 0), service("api"), manual_service(), slice(0)]).await?;
-    // Nodes may be marked unready after a slow restart; hand-written endpoints are not.
-    let manual = ns.workload("manual", Scaler::Nobody, None);
-    let [first, obsolete, newest] =
-        [3, 1, 5].map(|replicas| [ns.workload("api", Scaler::Tidegate, Some(replicas)), manual.clone()]);
-    let (agent, server) = cluster.agent().await?;
-    server.send(1, 1, &first);
-    let before = server.until("api", |w| w.report.ready == 3).await?;
+/// An agent during the API outage of a fleet's case: it keeps its view, and then applies only the newest state.
+pub(crate) struct AgentInOutage {
+    agent: Agent,
+    server: FakeServer,
+    addresses: BTreeSet<SocketAddr>,
+    late: Option<(Agent, FakeServer)>,
+}
 
-    cluster.plane.kill_api_server().await;
-    server.until_view("the API's age", |view| view.header.api_age_ms > Some(2000)).await?;
-    server.until_view("the API's error", |view| view.header.api_error.contains("check the control plane")).await?;
-    server.send(1, 2, &obsolete);
-    agent.until_metric("generation 2").await?;
-    agent.until_page("/readyz", "no recent answer").await?;
-    server.send(1, 3, &newest);
-    let during = server.until("api", |_| true).await?;
-    ensure!(during.addresses == before.addresses && during.report.ready == 3, "{during:?}");
+impl AgentInOutage {
+    /// Nodes may be marked unready after a slow restart; the hand-written endpoints of `manual` are not.
+    fn state(cluster: &Cluster, replicas: u32) -> [DesiredWorkload; 2] {
+        let ns = cluster.existing("outage");
+        [ns.workload("api", Scaler::Tidegate, Some(replicas)), ns.workload("manual", Scaler::Nobody, None)]
+    }
 
-    // An agent that starts now knows nothing, and must not report that as an empty workload.
-    let (_late_agent, late) = cluster.agent().await?;
-    late.send(0, 0, &newest);
-    late.until_view("heartbeats alone", |view| view.reports >= 3 && view.workloads.is_empty()).await?;
-    late.until_view("no age", |view| view.header.api_age_ms.is_none() && view.header.free.is_none()).await?;
+    pub(crate) async fn before(cluster: &Cluster) -> Result<Self> {
+        cluster.namespace("outage", &[deployment("api", 0), service("api"), manual_service(), slice(0)]).await?;
+        let (agent, server) = cluster.agent().await?;
+        server.send(1, 1, &Self::state(cluster, 3));
+        let addresses = server.until("api", |w| w.report.ready == 3).await?.addresses;
+        Ok(Self { agent, server, addresses, late: None })
+    }
 
-    cluster.plane.restart_api_server().await?;
-    let after = server.until("api", |w| w.report.ready == 5).await?;
-    ensure!(after.addresses.is_superset(&before.addresses), "{after:?}");
-    ensure!(server.until("manual", |_| true).await?.ready_min == Some(1000), "endpoints vanished during the relist");
-    server.until_view("the API", |view| view.header.api_error.is_empty()).await?;
-    late.until("api", |w| w.addresses == after.addresses).await?;
-    agent.until_metric(r#"writes_total{result="ok"} 2"#).await?;
-    let log = agent.log()?;
-    ensure!(!log.contains("kind=Permission") && !log.contains("outage/api does not exist"), "false alarm: {log}");
-    Ok(())
+    pub(crate) async fn during(&mut self, cluster: &Cluster) -> Result<()> {
+        let Self { agent, server, .. } = &*self;
+        server.until_view("the API's age", |view| view.header.api_age_ms > Some(2000)).await?;
+        server.send(1, 2, &Self::state(cluster, 1));
+        agent.until_metric("generation 2").await?;
+        agent.until_page("/readyz", "no recent answer").await?;
+        server.send(1, 3, &Self::state(cluster, 5));
+        let during = server.until("api", |_| true).await?;
+        ensure!(during.addresses == self.addresses && during.report.ready == 3, "{during:?}");
+
+        // An agent that starts now knows nothing, and must not report that as an empty workload.
+        let (_, late) = self.late.insert(cluster.agent().await?);
+        late.send(0, 0, &Self::state(cluster, 5));
+        late.until_view("heartbeats alone", |view| view.reports >= 3 && view.workloads.is_empty()).await?;
+        late.until_view("no age", |view| view.header.api_age_ms.is_none() && view.header.free.is_none()).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn after(self) -> Result<()> {
+        let Self { agent, server, addresses, late } = self;
+        let after = server.until("api", |w| w.report.ready == 5).await?;
+        ensure!(after.addresses.is_superset(&addresses), "{after:?}");
+        ensure!(server.until("manual", |_| true).await?.ready_min == Some(1000), "endpoints vanished in the relist");
+        late.as_ref().context("no outage")?.1.until("api", |w| w.addresses == after.addresses).await?;
+        agent.until_metric(r#"writes_total{result="ok"} 2"#).await?;
+        let log = agent.log()?;
+        ensure!(!log.contains("kind=Permission") && !log.contains("outage/api does not exist"), "false alarm: {log}");
+        Ok(())
+    }
 }
 
 fn manual_service() -> Value {

@@ -5,10 +5,11 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
+use tidegate_e2e::stand::{HOME, free};
 use tidegate_proto::v1::{DesiredWorkload, Scaler};
 use tidegate_stage::kubernetes::{self, ControlPlane, FakeNodes, NodeOptions, Rates};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,14 +17,15 @@ use tokio::process::{Child, Command};
 
 pub(crate) const MANIFESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/kubernetes");
 pub(crate) const NODES: u32 = 2;
-pub(crate) const PODS_PER_NODE: u32 = 100;
+pub(crate) const POD_PORT: u16 = 8080;
+const PODS_PER_NODE: u32 = 100;
 
 /// Polls until `attempt` succeeds.
 pub(crate) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         match attempt().await {
-            Err(_) if tokio::time::Instant::now() < deadline => tokio::time::sleep(Duration::from_millis(250)).await,
+            Err(_) if tokio::time::Instant::now() < deadline => tokio::time::sleep(Duration::from_millis(400)).await,
             result => return result,
         }
     }
@@ -39,31 +41,40 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// `None` if Kubernetes is not installed.
-    pub(crate) async fn start() -> Result<Option<Self>> {
+    pub(crate) async fn start_two() -> Result<Option<(Self, Self)>> {
         if !kubernetes::is_installed() {
             return Ok(None);
         }
+        futures::try_join!(Self::start(), Self::start()).map(Some)
+    }
+
+    async fn start() -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let plane = ControlPlane::start(dir.path(), Rates::Raised).await?;
-        let options = NodeOptions { count: NODES as usize, pods_per_node: PODS_PER_NODE, ..NodeOptions::default() };
+        let http_port = nix::unistd::geteuid().is_root().then_some(POD_PORT);
+        let options =
+            NodeOptions { count: NODES as usize, pods_per_node: PODS_PER_NODE, http_port, ..NodeOptions::default() };
         let nodes = FakeNodes::start(&plane, options).await?;
         for file in ["rbac", "admission-policy", "flow-schema"] {
             plane.kubectl(&["apply", "-f", &format!("{MANIFESTS}/{file}.yaml")]).await?;
         }
         plane.kubectl(&["apply", "--dry-run=server", "-f", &format!("{MANIFESTS}/agent.yaml")]).await?;
         let kubeconfig = plane.service_account_kubeconfig("tidegate", "cluster-agent").await?;
-        Ok(Some(Self { nodes, plane, kubeconfig, dir }))
+        Ok(Self { nodes, plane, kubeconfig, dir })
+    }
+
+    /// A namespace that something else creates.
+    pub(crate) fn existing(&self, name: &'static str) -> Namespace<'_> {
+        Namespace { cluster: self, name }
     }
 
     /// Creates a namespace with the shipped Role and these objects.
     pub(crate) async fn namespace(&self, name: &'static str, objects: &[Value]) -> Result<Namespace<'_>> {
-        let namespace = Namespace { cluster: self, name };
+        let namespace = self.existing(name);
         let role = std::fs::read_to_string(format!("{MANIFESTS}/workload-role.yaml"))?;
-        let manifests = format!("apiVersion: v1\nkind: Namespace\nmetadata: {{name: {name}}}\n---\n{role}");
-        self.plane.kubectl_with_input(&["-n", name, "create", "-f", "-"], &manifests).await?;
-        if !objects.is_empty() {
-            namespace.create(objects).await?;
-        }
+        let head = format!("apiVersion: v1\nkind: Namespace\nmetadata: {{name: {name}}}");
+        let documents: Vec<String> = [head, role].into_iter().chain(objects.iter().map(Value::to_string)).collect();
+        namespace.kubectl_with_input("create --validate=false -f -", &documents.join("\n---\n")).await?;
         Ok(namespace)
     }
 
@@ -74,13 +85,13 @@ impl Cluster {
     }
 
     pub(crate) fn agent_with(&self, args: &[&str]) -> Result<Agent> {
-        let program = std::env::current_exe()?.ancestors().nth(2).context("no target directory")?.join("cluster-agent");
-        let metrics = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let program = tidegate_e2e::program("cluster-agent")?;
+        let metrics = free(HOME)?;
         let log = tempfile::NamedTempFile::new_in(self.dir.path())?;
         let mut command = Command::new(&program);
         command.args(["--cluster", "test", "--metrics", &metrics.to_string()]).args(args);
         command.arg("--kubeconfig").arg(&self.kubeconfig).env_clear().stderr(log.reopen()?).kill_on_drop(true);
-        let child = command.spawn().with_context(|| format!("{}: run `cargo xtask test`", program.display()))?;
+        let child = command.spawn()?;
         Ok(Agent { child, metrics, log })
     }
 }
@@ -176,12 +187,12 @@ pub(crate) fn object(api_version: &str, kind: &str, name: &str, spec: &Value) ->
     json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, "spec": spec})
 }
 
-/// Its pods listen on the port `web`, 8080.
+/// Its pods listen on the port `web`.
 pub(crate) fn deployment(name: &str, replicas: u32) -> Value {
     let container = json!({
         "name": "app",
         "image": format!("registry.invalid/{name}"),
-        "ports": [{"name": "web", "containerPort": 8080}],
+        "ports": [{"name": "web", "containerPort": POD_PORT}],
         "resources": {"requests": {"cpu": "100m"}},
         "lifecycle": {"preStop": {"sleep": {"seconds": 5}}},
     });

@@ -142,7 +142,7 @@ async fn renew_leases(client: Client, names: Vec<String>) {
     for name in names.iter().cycle() {
         ticks.tick().await;
         let spec = json!({ "holderIdentity": name, "renewTime": MicroTime(Timestamp::now()) });
-        let lease = json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": spec });
+        let lease = json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": name }, "spec": spec });
         // A failed renewal is repeated in the next round.
         let _ = leases.patch(name, &PatchParams::apply("fake-nodes"), &Patch::Apply(lease)).await;
     }

@@ -22,23 +22,27 @@ impl Load {
     /// # Errors
     /// When no client can be made.
     pub fn start(listener: SocketAddr) -> Result<Self> {
+        let request = client()?.get(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
+        Ok(Self::repeat(request, Duration::from_millis(10)))
+    }
+
+    /// Sends `request`, which must have no streaming body, once per `interval`.
+    #[must_use]
+    pub fn repeat(request: reqwest::RequestBuilder, interval: Duration) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (sent, failed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let (until, all, bad) = (Arc::clone(&stop), Arc::clone(&sent), Arc::clone(&failed));
-        let url = format!("http://{listener}/x");
-        let client = client()?;
         let task = tokio::spawn(async move {
-            let mut beat = tokio::time::interval(Duration::from_millis(10));
-            while !until.load(Ordering::Relaxed) {
+            let mut beat = tokio::time::interval(interval);
+            while let Some(request) = request.try_clone().filter(|_| !until.load(Ordering::Relaxed)) {
                 beat.tick().await;
                 all.fetch_add(1, Ordering::Relaxed);
-                let answer = client.get(&url).header("host", "shop.test").header("x-class", "eu").send().await;
-                if !answer.is_ok_and(|a| a.status() == 200) {
+                if !request.send().await.is_ok_and(|a| a.status() == 200) {
                     bad.fetch_add(1, Ordering::Relaxed);
                 }
             }
         });
-        Ok(Self { stop, sent, failed, task })
+        Self { stop, sent, failed, task }
     }
 
     /// Sent and failed so far.

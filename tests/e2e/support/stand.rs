@@ -165,7 +165,30 @@ impl Stand {
         Self::with((false, false), Some(store.to_owned()), programs).await
     }
 
-    async fn with((wide, tls): (bool, bool), store: Option<PathBuf>, programs: Option<PathBuf>) -> Result<Self> {
+    /// Starts the small fleet after `edit` has changed its configuration directory. Does not wait for a healthy plan.
+    ///
+    /// # Errors
+    /// If `edit` fails or the server does not start.
+    pub async fn edited(
+        tls: bool,
+        store: Option<PathBuf>,
+        edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
+    ) -> Result<Self> {
+        Self::launch((false, tls), store, None, edit).await
+    }
+
+    async fn with(kind: (bool, bool), store: Option<PathBuf>, programs: Option<PathBuf>) -> Result<Self> {
+        let stand = Self::launch(kind, store, programs, |_, _| Ok(())).await?;
+        stand.whole().await?;
+        Ok(stand)
+    }
+
+    async fn launch(
+        (wide, tls): (bool, bool),
+        store: Option<PathBuf>,
+        programs: Option<PathBuf>,
+        edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
+    ) -> Result<Self> {
         let machine = MACHINE.read().await;
         let dir = tempfile::tempdir()?;
         let (one, two) = (backends("one/a", 61, 2).await?, backends("two/b", 62, 2).await?);
@@ -184,6 +207,7 @@ impl Stand {
         for (name, text) in at.documents() {
             fs::write(dir.path().join("fleet").join(name), text)?;
         }
+        edit(&dir.path().join("fleet"), &at)?;
         secrets(dir.path())?;
         if tls {
             pki::make(dir.path(), vantages(wide).iter().map(|(name, _)| *name))?;
@@ -217,7 +241,6 @@ impl Stand {
         for i in 0..stand.at.gossip.len() {
             stand.probers.push(stand.prober_process(i, None, &[])?);
         }
-        stand.whole().await?;
         ensure!(stand.references.len() == 3);
         Ok(stand)
     }
@@ -353,6 +376,18 @@ impl Stand {
         Ok(())
     }
 
+    /// Starts `others[index]` again, with the same API and xDS addresses.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn restart_other(&mut self, index: usize) -> Result<()> {
+        let addresses = [self.others[index].api, self.others[index].xds, free_udp(HOME)?];
+        let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
+        self.others[index].process =
+            Self::server_process(&program, at, &format!("server-{}", index + 2), addresses, &[])?;
+        Ok(())
+    }
+
     /// Where edges find a server: each of them, if nothing else was said.
     #[must_use]
     pub fn all_xds(&self) -> Vec<SocketAddr> {
@@ -469,9 +504,24 @@ impl Stand {
     /// # Errors
     /// When it is not answered with 200.
     pub async fn get_at(&self, api: SocketAddr, path: &str) -> Result<String> {
+        self.get_with(&self.api_client(Duration::from_secs(5))?, api, path).await
+    }
+
+    /// A client that trusts the present CA and reuses connections, for a test that polls often.
+    ///
+    /// # Errors
+    /// If the CA cannot be read.
+    pub fn api_client(&self, timeout: Duration) -> Result<reqwest::Client> {
+        Ok(pki::trusting(client_builder().timeout(timeout).pool_max_idle_per_host(32), self.dir.path())?.build()?)
+    }
+
+    /// [`Self::get_at`] with an existing client.
+    ///
+    /// # Errors
+    /// If the status is not 200.
+    pub async fn get_with(&self, client: &reqwest::Client, api: SocketAddr, path: &str) -> Result<String> {
         let token = fs::read_to_string(self.file("token-admin"))?;
         let dir = self.dir.path();
-        let client = pki::trusting(client_builder(), dir)?.build()?;
         let request = client.get(format!("{}://{api}{path}", pki::scheme(dir))).bearer_auth(token.trim());
         Ok(request.send().await?.error_for_status()?.text().await?)
     }
