@@ -189,7 +189,7 @@ pub struct Replicas {
 /// The planner's memory of one pool. It is not persisted: after a restart every wait begins again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PoolState {
-    /// It has no ready pod and no traffic. Its endpoint is neither probed nor published, and counts in no verdict.
+    /// It has no traffic, and no ready pod that probers have agreed on. Its endpoint counts in no verdict.
     pub idle: bool,
     /// When the wanted replicas last changed, or when the pool was first planned.
     pub changed: Option<Mono>,

@@ -103,6 +103,9 @@ fn contingency(input: &CycleInput, mut judged: Judgement, lost: &[Accused]) -> C
     let mut output = plan(&input, &judged);
     let starts = capacity::pod_starts(fleet, &input.view, &output);
     if !starts.is_empty() {
+        if let (Some(before), Some(after)) = (&mut input.to_mut().state.plan, output.state.plan) {
+            before.replicas = after.replicas;
+        }
         for start in &starts {
             let observed = &mut input.to_mut().view.pods.pools[start.pool.at()];
             (observed.ready, observed.has_address) = (start.ready + start.pods, true);

@@ -90,7 +90,9 @@ fn hold_open(g: &Ground, work: &mut Work, split: usize, before_down: Option<&Pla
     let earlier = weights_of(before_down).unwrap_or_default();
     let standing = weights_of(g.q.state.plan.as_ref()).unwrap_or_default();
     let lawful = |r: RegionIx| r.at() < g.regions && g.lawful(split, r);
-    let undrained = |r: RegionIx| lawful(r) && g.place(split, r).drain.is_none();
+    // Pods that have yet to start are no place to fail open to: the first of them would get everything.
+    let running = |r: RegionIx| lawful(r) && !g.place(split, r).starting;
+    let undrained = |r: RegionIx| running(r) && g.place(split, r).drain.is_none();
     // INVARIANT: what carries everything and is only out of sight keeps it: the places from before are known to be down
     // (`tests/planner.rs`, `what_is_out_of_sight_keeps_what_it_took_from_the_dead`).
     // So does what has a notice and still serves.
@@ -99,7 +101,7 @@ fn hold_open(g: &Ground, work: &mut Work, split: usize, before_down: Option<&Pla
     if !standing.is_empty() && standing.iter().all(unsure) {
         return;
     }
-    let options = [narrow(&earlier, undrained), narrow(&standing, undrained), narrow(&standing, lawful)];
+    let options = [narrow(&earlier, undrained), narrow(&standing, undrained), narrow(&standing, running)];
     let held = options.into_iter().find(|w| !w.is_empty()).unwrap_or_else(|| {
         let all: Vec<RegionIx> = g.ranked(split).iter().copied().filter(|r| lawful(*r)).collect();
         let open = all.iter().min_by_key(|r| (g.place(split, **r).starting, !undrained(**r)));

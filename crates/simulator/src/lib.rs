@@ -18,6 +18,7 @@ mod faults;
 mod findings;
 mod hits;
 pub mod judged;
+pub mod kubernetes;
 mod lighter;
 mod matrix;
 pub mod model;

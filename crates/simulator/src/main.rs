@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 use tidegate_simulator::run::{self, Outcome, Together};
 use tidegate_simulator::scenario::Scenario;
-use tidegate_simulator::{LEGEND, SHIPPED, databases, judged, model};
+use tidegate_simulator::{LEGEND, SHIPPED, databases, judged, kubernetes, model};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -74,6 +74,7 @@ fn chosen(name: &str) -> Result<Vec<PathBuf>> {
                 .iter()
                 .flatten()
                 .filter_map(|p| Some(p.file_stem()?.to_string_lossy().into_owned()))
+                .chain(kubernetes::SCENARIOS.map(|scenario| scenario.name.to_owned()))
                 .collect();
             bail!("there is no file and no scenario `{name}`; shipped are: {}", names.join(", "))
         }
@@ -156,12 +157,44 @@ fn play_database(cli: &Cli, scenario: &databases::Scenario, out: &mut impl Write
     Ok(writeln!(out, "{report}in {} s: {verdict}", began.elapsed().as_secs())?)
 }
 
+fn play_workloads(cli: &Cli, scenario: &kubernetes::Scenario, out: &mut impl Write, held: &mut bool) -> Result<()> {
+    let (began, seeds) = (Instant::now(), dealt(cli.seeds.as_ref(), 1));
+    let seeds: Vec<u64> = seeds.take(if cli.trace || !scenario.seeded { 1 } else { usize::MAX }).collect();
+    let outcomes = scenario.run(&seeds);
+    for outcome in &outcomes {
+        let events = outcome.events.iter().filter(|_| cli.trace).map(String::as_str);
+        events.chain(outcome.summary.lines()).try_for_each(|line| writeln!(out, "{line}"))?;
+    }
+    let broken: Vec<_> = outcomes.iter().filter(|outcome| !outcome.violations.is_empty()).collect();
+    for outcome in broken.iter().take(TOLD) {
+        let (name, seed) = (scenario.name, outcome.seed);
+        writeln!(out, "  seed {seed}: {}", outcome.violations[0])?;
+        writeln!(out, "    again: cargo xtask simulate --scenario {name} --seeds {seed}..{} --trace", seed + 1)?;
+    }
+    *held = broken.is_empty();
+    let replayed: usize = outcomes.iter().map(|outcome| outcome.replayed).sum();
+    let verdict = if *held { "everything held".to_owned() } else { format!("{} BROKEN", broken.len()) };
+    Ok(writeln!(
+        out,
+        "{} runs, {replayed} decisions replayed, in {} s: {verdict}",
+        seeds.len(),
+        began.elapsed().as_secs()
+    )?)
+}
+
 fn hex(hash: &[u8]) -> String {
     hash.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 /// Plays what is asked for; `held` says whether everything has held so far.
 fn play(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
+    if let Some(scenario) = kubernetes::SCENARIOS.iter().find(|scenario| scenario.name == cli.scenario) {
+        return play_workloads(cli, scenario, out, held);
+    }
+    play_files(cli, out, held)
+}
+
+fn play_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
     let files = chosen(&cli.scenario)?;
     if let [file] = files.as_slice()
         && let Some(scenario) = databases::Scenario::read(file)?
@@ -231,6 +264,9 @@ fn list(out: &mut impl Write) -> Result<()> {
         let scenario = Scenario::read(&file)?;
         let alone = if scenario.spec.alone { " (played when named, not by `all`)" } else { "" };
         writeln!(out, "{:<22} {}{alone}", scenario.name, scenario.spec.about)?;
+    }
+    for scenario in kubernetes::SCENARIOS {
+        writeln!(out, "{:<22} {} (played when named, not by `all`)", scenario.name, scenario.about)?;
     }
     for file in shipped(DATABASES)? {
         if let Some(scenario) = databases::Scenario::read(&file)? {

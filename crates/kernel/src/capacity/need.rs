@@ -3,7 +3,7 @@
 use super::supply::{LOAD_PER_MILLI_RPS, Supply};
 use super::{standby, workers};
 use crate::place::{Ground, Load};
-use tidegate_domain::{Bps, PlacementIx, Plan, PoolIx, RegionIx, Serving, WorkloadRole};
+use tidegate_domain::{PlacementIx, Plan, PoolIx, RegionIx, WorkloadRole};
 
 /// The need of one pool. Each figure includes the one before it.
 #[derive(Debug, Clone, Copy, Default)]
@@ -52,11 +52,11 @@ impl Needs {
             }
             let splits = || placement.classes.iter().flat_map(|c| c.at() * g.groups..(c.at() + 1) * g.groups);
             let stuck = |plan: &Plan, drains: bool| {
-                splits().any(|split| {
-                    let s = &plan.splits[split];
-                    let left = |r| g.place(split, r).living == 0 || (drains && g.place(split, r).drain.is_some());
-                    matches!(s.serving, Serving::Routed { shed } if shed > Bps::ZERO) || s.receivers().any(left)
-                })
+                g.sheds(plan, index)
+                    || splits().any(|split| {
+                        let left = |r| g.place(split, r).living == 0 || (drains && g.place(split, r).drain.is_some());
+                        plan.splits[split].receivers().any(left)
+                    })
             };
             let moving = g.q.fleet.pools_of(index).any(|p| needs.pools[p.at()].planned > needs.pools[p.at()].serving);
             needs.workloads.push(Situation {

@@ -5,8 +5,8 @@ use super::supply::Supply;
 use crate::pace::steps_paused;
 use crate::place::Ground;
 use tidegate_domain::{
-    Bps, ClassIx, GroupIx, Millis, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx, Replicas, Scaler,
-    Serving, WorkloadRole,
+    Bps, ClassIx, GroupIx, Millis, PodPool, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx, Replicas,
+    Scaler, Serving, WorkloadRole,
 };
 
 /// One step down removes a quarter of the pods, and at least this many.
@@ -24,6 +24,8 @@ pub(super) struct Sizer<'a> {
     pub(super) wanted: Vec<Option<u32>>,
     pub(super) memory: Vec<PoolState>,
     status: Vec<PoolStatus>,
+    /// It has given replicas to a more important workload in this cycle.
+    reclaimed: Vec<bool>,
     /// By cluster: replicas added in this cycle.
     granted: Vec<u32>,
 }
@@ -45,6 +47,7 @@ impl<'a> Sizer<'a> {
             wanted: wanted.collect(),
             memory,
             status: supplies.iter().map(|supply| supply.fixed.unwrap_or(PoolStatus::Steady)).collect(),
+            reclaimed: vec![false; supplies.len()],
             granted: vec![0; fleet.kubernetes.clusters.len()],
         }
     }
@@ -63,7 +66,8 @@ impl<'a> Sizer<'a> {
         for pool in scalable.iter().copied() {
             self.raise(pool, self.needs.pools[pool.at()].planned.max(fleet.placement_of(pool).min_replicas));
         }
-        // A cluster starts pods at a limited rate: standby waits while pods for unserved load are starting there.
+        // A cluster starts pods at a limited rate: standby waits until its own workload is served,
+        // and while pods for the unserved load of another are starting there.
         let mut urgent = vec![false; self.granted.len()];
         for (index, pool) in fleet.pools().filter(|(_, pool)| self.needs.workloads[pool.placement.at()].unserved) {
             let supply = self.supply(index);
@@ -71,7 +75,8 @@ impl<'a> Sizer<'a> {
             urgent[pool.cluster.at()] |= starting && !supply.stalled;
         }
         for pool in scalable {
-            if !urgent[fleet.kubernetes.pools[pool.at()].cluster.at()] {
+            let PodPool { placement, cluster, .. } = fleet.kubernetes.pools[pool.at()];
+            if !urgent[cluster.at()] && !self.needs.workloads[placement.at()].unserved {
                 self.raise(pool, self.needs.pools[pool.at()].with_standby);
             }
             self.watch_progress(pool);
@@ -103,13 +108,33 @@ impl<'a> Sizer<'a> {
     /// Raises the pool to `count`, as far as its cluster has capacity left.
     fn raise(&mut self, pool: PoolIx, count: u32) {
         let (supply, before) = (self.supply(pool), self.wanted[pool.at()].unwrap_or(0));
-        let granted = &mut self.granted[self.g.q.fleet.kubernetes.pools[pool.at()].cluster.at()];
-        let has = before.max(supply.claimed());
-        let by_others = *granted - (has - supply.claimed());
-        let most = supply.cluster_max.saturating_sub(by_others).min(supply.own_max).max(has);
-        let after = count.min(most).max(before);
-        *granted = granted.saturating_add(after.saturating_sub(has));
-        self.wanted[pool.at()] = Some(after);
+        let cluster = self.g.q.fleet.kubernetes.pools[pool.at()].cluster.at();
+        if self.reclaimed[pool.at()] {
+            return;
+        }
+        let has = before.max(supply.claimed);
+        let by_others = self.granted[cluster].saturating_sub(has - supply.claimed);
+        let count = count.min(supply.own_max.max(has));
+        let fits = count.min(supply.cluster_max.saturating_sub(by_others).max(has));
+        self.granted[cluster] = self.granted[cluster].saturating_add(fits.saturating_sub(has));
+        self.wanted[pool.at()] = Some((fits + self.reclaim(pool, count - fits)).max(before));
+    }
+
+    /// For an unserved workload, takes up to `missing` replicas that carry no load from less important ones.
+    fn reclaim(&mut self, pool: PoolIx, missing: u32) -> u32 {
+        let (fleet, mut left) = (self.g.q.fleet, missing);
+        if missing == 0 || !self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()].unserved {
+            return 0;
+        }
+        for other in self.g.lower_priorities(pool) {
+            let (need, wanted) = (self.needs.pools[other.at()], self.wanted[other.at()].unwrap_or(0));
+            let taken = left.min(wanted.saturating_sub(need.serving.max(fleet.placement_of(other).min_replicas)));
+            if taken > 0 && !need.short {
+                (self.wanted[other.at()], self.reclaimed[other.at()], left) =
+                    (Some(wanted - taken), true, left - taken);
+            }
+        }
+        missing - left
     }
 
     /// Abandons a scale-up whose pods do not become ready, so that the next plan looks elsewhere.

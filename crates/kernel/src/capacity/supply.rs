@@ -1,8 +1,9 @@
 //! The pods that each pool has and could get, and the load limits that follow from them.
 
+use super::need::pods_for;
 use crate::place::{Ground, Load};
 use tidegate_domain::{
-    Fleet, Health, Mask, MoveKind, PlacementIx, Plan, PoolIx, PoolObservation, PoolStatus, ProblemKind, RegionIx,
+    Bps, Fleet, Health, Mask, MoveKind, PlacementIx, Plan, PoolIx, PoolObservation, PoolStatus, ProblemKind, RegionIx,
     Scaler, Serving,
 };
 
@@ -36,10 +37,14 @@ pub(super) struct Supply {
     pub(super) fixed: Option<PoolStatus>,
     /// The replicas that the current plan wants.
     pub(super) wanted: Option<u32>,
+    /// The replicas that it has, or is about to have.
+    pub(super) claimed: u32,
     /// Ready pods that may be given traffic.
     pub(super) ready: u32,
     /// The most replicas that fit in the cluster beside what other workloads have been promised.
     pub(super) cluster_max: u32,
+    /// While its workload is unserved: the replicas of lower priorities in the cluster that carry no load.
+    reclaimable: u32,
     /// The most replicas that its own quotas and autoscaler allow.
     pub(super) own_max: u32,
     pub(super) ceiling: Ceiling,
@@ -48,12 +53,8 @@ pub(super) struct Supply {
 }
 
 impl Supply {
-    /// The pods that it has or has been asked for.
-    pub(super) fn claimed(&self) -> u32 {
-        self.wanted.unwrap_or(0).max(self.observed.replicas)
-    }
     pub(super) fn max(&self) -> u32 {
-        self.cluster_max.min(self.own_max)
+        self.cluster_max.saturating_add(self.reclaimable).min(self.own_max)
     }
     /// The pods that a move may count on.
     pub(super) fn obtainable(&self) -> u32 {
@@ -168,6 +169,7 @@ impl Ground<'_> {
         }
         self.pods.supply = fleet.pools().map(|(pool, _)| self.supply_of(pool)).collect();
         self.share_clusters();
+        self.find_reclaimable(&loads);
         self.pods.goal_limit = self.load_limits(&loads, Supply::obtainable);
         self.pods.limit = match self.q.assume {
             Assume::ReadyPods => self.load_limits(&loads, |supply| supply.ready),
@@ -198,16 +200,21 @@ impl Ground<'_> {
         let ready = match health {
             _ if matches!(fixed, Some(PoolStatus::Forbidden | PoolStatus::Down)) => 0,
             None => observed.ready,
-            // New pods wait for a probe, unless the workload is not being served at all.
-            Some(Health::Unknown) if !self.carries_pods(backend, region) && self.carries_anywhere(backend) => 0,
+            // New pods wait for a probe, except in the very first plan.
+            Some(Health::Unknown) if !self.carries_pods(backend, region) && self.q.state.plan.is_some() => 0,
             Some(_) => observed.reachable(),
         };
         let refused = observed.has(ProblemKind::Quota).then_some(observed.running);
         let stalled = self.q.state.pools.get(index.at()).and_then(|memory| memory.stalled);
+        let wanted = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index));
+        // Pods beyond the wanted number are about to be removed, unless an autoscaler keeps them.
+        let exact = wanted.filter(|_| fixed.is_none() && fleet.placement_of(index).scaled_by == Scaler::Tidegate);
         Supply {
             fixed,
-            wanted: self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index)),
-            ready,
+            wanted,
+            claimed: exact.unwrap_or(wanted.unwrap_or(0).max(observed.replicas)),
+            ready: ready.min(exact.unwrap_or(u32::MAX)),
+            reclaimable: 0,
             cluster_max: 0,
             own_max: observed.replicas_max.into_iter().chain(refused).min().unwrap_or(u32::MAX),
             ceiling: Ceiling::PodsMax,
@@ -219,16 +226,15 @@ impl Ground<'_> {
     /// Gives each pool what is left of its cluster after the promises to all other pools.
     fn share_clusters(&mut self) {
         let kubernetes = &self.q.fleet.kubernetes;
-        let pending = |supply: &Supply| supply.claimed().saturating_sub(supply.observed.running);
+        let pending = |supply: &Supply| supply.claimed.saturating_sub(supply.observed.running);
         let mut totals = vec![(0_u32, 0_u32); kubernetes.clusters.len()];
         for (pool, supply) in kubernetes.pools.iter().zip(&self.pods.supply) {
             let (claimed, unplaced) = &mut totals[pool.cluster.at()];
-            (*claimed, *unplaced) =
-                (claimed.saturating_add(supply.claimed()), unplaced.saturating_add(pending(supply)));
+            (*claimed, *unplaced) = (claimed.saturating_add(supply.claimed), unplaced.saturating_add(pending(supply)));
         }
         for (pool, supply) in kubernetes.pools.iter().zip(&mut self.pods.supply) {
             let (cluster, (claimed, unplaced)) = (&kubernetes.clusters[pool.cluster.at()], totals[pool.cluster.at()]);
-            let declared = supply.claimed().saturating_add(cluster.pods_max.saturating_sub(claimed));
+            let declared = supply.claimed.saturating_add(cluster.pods_max.saturating_sub(claimed));
             let headroom = supply.observed.node_headroom.filter(|_| !cluster.node_autoscaling);
             let on_nodes = headroom.map_or(u32::MAX, |headroom| {
                 supply.observed.running.saturating_add(headroom.saturating_sub(unplaced - pending(supply)))
@@ -240,6 +246,56 @@ impl Ground<'_> {
                 false => Ceiling::PodsMax,
             };
         }
+    }
+
+    /// Verdicts come in any order: a less important workload may have claimed a cluster a moment earlier.
+    fn find_reclaimable(&mut self, loads: &[Load]) {
+        let fleet = self.q.fleet;
+        for placement in (0..fleet.kubernetes.placements.len()).map(PlacementIx::from) {
+            if !self.q.state.plan.as_ref().is_some_and(|plan| self.sheds(plan, placement))
+                && !self.has_lost_pods(placement)
+            {
+                continue;
+            }
+            for pool in fleet.pools_of(placement) {
+                let spare = self.lower_priorities(pool).into_iter().map(|other| {
+                    let (of, region) = (fleet.kubernetes.pools[other.at()].placement, fleet.cluster_of(other).region);
+                    let serving = pods_for(self, of, region, loads[self.pod_cell(of, region)]);
+                    self.pods.supply[other.at()]
+                        .claimed
+                        .saturating_sub(serving.max(fleet.placement_of(other).min_replicas))
+                });
+                self.pods.supply[pool.at()].reclaimable = spare.fold(0, u32::saturating_add);
+            }
+        }
+    }
+
+    /// Whether `plan` sheds requests of the workload.
+    pub(super) fn sheds(&self, plan: &Plan, placement: PlacementIx) -> bool {
+        let classes = &self.q.fleet.kubernetes.placements[placement.at()].classes;
+        let mut splits =
+            classes.iter().flat_map(|class| (0..self.groups).filter_map(|group| plan.split(*class, group.into())));
+        splits.any(|split| matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO))
+    }
+
+    /// Whether the current plan sends requests of the workload to a pool that is down.
+    fn has_lost_pods(&self, placement: PlacementIx) -> bool {
+        let carries = |pool: PoolIx| self.pods.carrying[self.pod_cell(placement, self.q.fleet.cluster_of(pool).region)];
+        self.q.fleet.pools_of(placement).any(|p| carries(p) && self.pods.supply[p.at()].fixed == Some(PoolStatus::Down))
+    }
+
+    /// The pools in the cluster of `pool` whose spare replicas it may take, the least important first.
+    pub(super) fn lower_priorities(&self, pool: PoolIx) -> Vec<PoolIx> {
+        let fleet = self.q.fleet;
+        let priority = |pool: PoolIx| fleet.workload_priority(fleet.placement_of(pool));
+        let cluster = fleet.kubernetes.pools[pool.at()].cluster;
+        let neighbours = fleet.pools().filter(|(_, other)| other.cluster == cluster && other.endpoint.is_some());
+        let scaled =
+            |p: PoolIx| self.pods.supply[p.at()].fixed.is_none() && fleet.placement_of(p).scaled_by == Scaler::Tidegate;
+        let mut lower: Vec<PoolIx> =
+            neighbours.map(|(p, _)| p).filter(|p| scaled(*p) && priority(*p) > priority(pool)).collect();
+        lower.sort_by_key(|p| std::cmp::Reverse(priority(*p)));
+        lower
     }
 
     /// By cell: the load that `count` pods of each pool can take. Never less than `current`: a falling count sheds nothing.

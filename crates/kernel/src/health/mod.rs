@@ -121,6 +121,11 @@ impl Judgement {
             ..Self::default()
         }
     }
+    /// Whether the probers have yet to agree on the endpoint for the first time.
+    pub(crate) fn is_unjudged(&self, endpoint: usize) -> bool {
+        self.endpoints.get(endpoint).is_none_or(memory::never_judged)
+    }
+
     /// The indexes of the endpoints of idle pools.
     pub(crate) fn idle_endpoints(&self, fleet: &Fleet) -> BTreeSet<usize> {
         idle::endpoints(fleet, &self.idle).collect()
@@ -188,7 +193,7 @@ pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: 
     let endpoints = fleet.endpoints.iter().enumerate();
     let mut counts: Vec<Count> =
         endpoints.map(|(i, e)| benches[e.region.at()].count(EndpointIx::from(i), rule)).collect();
-    let idle = idle::pools(fleet, view, before);
+    let idle = idle::pools(fleet, view, before, &counts);
     idle::endpoints(fleet, &idle).for_each(|e| counts[e].idle = true);
     let crowd = Crowd::of(fleet, &roll, &counts, before, now);
     crowd.gate(fleet, &mut counts);

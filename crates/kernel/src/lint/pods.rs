@@ -4,7 +4,7 @@ use super::{Lint, Rule};
 use tidegate_domain::{Health, PlacementIx, PoolIx, RegionIx};
 
 /// The load that the pods and listed endpoints of `backend` can take in `region`; none if pods do not bound it.
-/// `proven`: count only those that probes find healthy.
+/// `proven`: count only those that probes find healthy, and that the plan keeps.
 pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bool) -> Option<u128> {
     let (fleet, placement) = (lint.fleet, lint.backends.placement(backend)?);
     let per_pod = fleet.kubernetes.placements[placement.at()].per_pod()?;
@@ -12,7 +12,8 @@ pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bo
     let pods = pools_in(lint, placement, region).filter_map(|pool| {
         let endpoint = fleet.kubernetes.pools[pool.at()].endpoint?;
         let ready = lint.input.view.pods.pools.get(pool.at()).map_or(0, |o| o.reachable());
-        Some(if counts(endpoint.at()) { u128::from(ready) } else { 0 })
+        let kept = lint.input.state.plan.as_ref().and_then(|plan| plan.replicas_of(pool)).filter(|_| proven);
+        Some(if counts(endpoint.at()) { u128::from(ready.min(kept.unwrap_or(u32::MAX))) } else { 0 })
     });
     let pods = pods.reduce(|a, b| a + b)?;
     let listed = listed(lint, placement, region).filter(|e| counts(*e)).count() as u128;

@@ -46,9 +46,7 @@ impl Ground<'_> {
         };
         for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
             let at = backend * self.regions + e.region.at();
-            let unproven = e.is_discovered()
-                && !self.carries_pods(backend, e.region)
-                && self.health_of(i.into()) == Health::Unknown;
+            let unproven = e.is_discovered() && self.awaits_probes(i, backend);
             let place = &mut self.places[at];
             if place.total > 0 && idle.contains(&i) {
                 continue;
@@ -85,6 +83,13 @@ impl Ground<'_> {
         for (backend, region) in self.held_pools() {
             self.places[backend * self.regions + region.at()].pods_held = true;
         }
+    }
+
+    /// Whether an endpoint of a pool is unknown only because its pods are new, and a goal may count on it.
+    fn awaits_probes(&self, endpoint: usize, backend: usize) -> bool {
+        let new = self.q.assume != Assume::ReadyPods && self.q.judged.is_unjudged(endpoint);
+        let region = self.q.fleet.endpoints[endpoint].region;
+        self.health_of(endpoint.into()) == Health::Unknown && (new || !self.carries_pods(backend, region))
     }
 
     fn lay_stands(&mut self, seen: Vec<[u32; 4]>, climbing: &[bool]) {

@@ -1,0 +1,87 @@
+//! A model of one cluster and its agent: pods start at the declared rate, and the agent applies the newest plan.
+
+use std::collections::BTreeMap;
+use tidegate_domain::{DeploymentName, PoolObservation, PoolProblem};
+
+/// One Deployment. Times are virtual milliseconds.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FakeDeployment {
+    pub(super) replicas: u32,
+    /// When each pod is or will be ready, the oldest first.
+    pub(super) pods: Vec<u64>,
+    /// New pods never become ready.
+    pub(super) broken_image: bool,
+    /// Kubernetes reports no ready pod, though they serve.
+    pub(super) readiness_lost: bool,
+    pub(super) min_available: Option<u32>,
+    pub(super) quota: Option<u32>,
+    pub(super) has_volume_claims: bool,
+    pub(super) problems: Vec<PoolProblem>,
+    has_address: bool,
+}
+
+impl FakeDeployment {
+    /// The pods that can serve.
+    pub(super) fn ready(&self, now: u64) -> u32 {
+        self.pods.iter().filter(|at| **at <= now).count() as u32
+    }
+
+    pub(super) fn scale(&mut self, replicas: u32) {
+        self.replicas = replicas;
+        // As in Kubernetes, pods that are not ready go first.
+        self.pods.sort_unstable();
+        self.pods.truncate(replicas as usize);
+    }
+
+    pub(super) fn observe(&mut self, now: u64) -> PoolObservation {
+        let ready = if self.readiness_lost { 0 } else { self.ready(now) };
+        self.has_address |= ready > 0;
+        PoolObservation {
+            fresh: true,
+            replicas: self.replicas,
+            ready,
+            running: self.pods.len() as u32,
+            has_address: self.has_address,
+            replicas_max: self.quota,
+            disruptions_allowed: self.min_available.map(|min| ready.saturating_sub(min)),
+            has_volume_claims: self.has_volume_claims,
+            problems: self.problems.clone(),
+            ..PoolObservation::default()
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct FakeCluster {
+    pub(super) deployments: BTreeMap<DeploymentName, FakeDeployment>,
+    /// Nothing in it answers.
+    pub(super) down: bool,
+    /// Its pods serve, but its agent neither reports nor writes.
+    pub(super) agent_down: bool,
+    /// When it last reported, and what.
+    pub(super) reported: (u64, BTreeMap<DeploymentName, PoolObservation>),
+    /// Thousandths of a pod that it may still create.
+    credit: u64,
+}
+
+impl FakeCluster {
+    /// Creates missing pods for `elapsed` milliseconds, in turn among the Deployments.
+    pub(super) fn create_pods(
+        &mut self,
+        now: u64,
+        elapsed: u64,
+        rate: u32,
+        start_time: impl Fn(&DeploymentName) -> u64,
+    ) {
+        self.credit = self.credit % 1_000 + elapsed * u64::from(rate);
+        let mut created = true;
+        while std::mem::take(&mut created) {
+            for (name, deployment) in &mut self.deployments {
+                if self.credit >= 1_000 && deployment.pods.len() < deployment.replicas as usize {
+                    deployment.pods.push(if deployment.broken_image { u64::MAX } else { now + start_time(name) });
+                    (self.credit, created) = (self.credit - 1_000, true);
+                }
+            }
+        }
+    }
+}
