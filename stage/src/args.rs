@@ -20,7 +20,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Plays the story: a cloud dies, traffic moves, an operator drains.
+    /// Plays scenarios. The default is `payroll-kubernetes`: a region dies, prices jump, and pods and traffic move.
     Demo(Demo),
     /// Recomputes the summary of a run from its raw files alone.
     VerifyRun {
@@ -32,11 +32,11 @@ enum Verb {
     },
     /// Measures.
     Bench {
-        /// `failover`, `stories`, `outlive`, `promotion` or `detection`.
+        /// `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`.
         name: String,
         /// Runs of each story, or kills at each loss; 20 for `failover`, 3 for `stories`, 12 for `detection`. For `outlive` how
         /// often a cloud dies, in one of four ways each time: 20. For `promotion` the kills of a machine, 20; other faults and
-        /// Patroni get a share of that.
+        /// Patroni get a share of that. For `kubernetes` the samples of each timed row, 3.
         #[arg(long)]
         runs: Option<u32>,
         /// Keep the raw files of every run here, a directory each, for `verify-run`.
@@ -52,12 +52,15 @@ enum Verb {
         targets: PathBuf,
         /// Of `outlive` only this part: `server-in-dead-cloud`, `driver-killed`, `rolling-upgrade` or `move-of-1000`; may be
         /// repeated. Of `promotion`: `machine-killed`, `black-holed`, `gray`, `postgres-killed`, `switchover`, `pauses`,
-        /// `store-dead`, `asynchronous` or `gate`.
-        #[arg(long, value_name = "PART")]
+        /// `store-dead`, `asynchronous` or `gate`. Of `kubernetes`: the id of a row.
+        #[arg(long, visible_alias = "only", value_name = "PART")]
         part: Vec<String>,
         /// How clouds die in `outlive`; else in four ways in turn.
         #[arg(long, value_name = "WAY", value_parser = way)]
         way: Option<Fault>,
+        /// Divides every size in `kubernetes` by this number, for a quick try. Such a run is not held against the targets.
+        #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]
+        scale_down: u32,
     },
     /// The static Envoy alone under the four outages: proves the stage, and gives the number to beat.
     Rehearse {
@@ -82,9 +85,13 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct Demo {
-    /// Every story instead of the short one.
+    /// Every scenario.
     #[arg(long)]
     all: bool,
+    /// Four short scenarios without Kubernetes: an outage, the recovery, a drain, and a forbidden region that is cheapest.
+    /// Implied by `--anchor`, `--links`, `--rate` and `--way` when no scenario is named.
+    #[arg(long, conflicts_with_all = ["all", "story"])]
+    short: bool,
     /// Only this story; may be repeated.
     #[arg(long)]
     story: Vec<String>,
@@ -194,14 +201,14 @@ async fn run(verb: Verb) -> anyhow::Result<bool> {
     match verb {
         Verb::Demo(demo) => crate::demo::demo(demo_options(demo)).await,
         Verb::VerifyRun { dir, json } => crate::demo::verify_run(&dir, json.as_deref()),
-        Verb::Bench { name, runs, runs_dir, json, plots, targets, part, way } => {
+        Verb::Bench { name, runs, runs_dir, json, plots, targets, part, way, scale_down } => {
             let runs = runs.unwrap_or(match name.as_str() {
-                "stories" => 3,
+                "stories" | "kubernetes" => 3,
                 "detection" => 12,
                 _ => 20,
             });
-            crate::bench::bench(BenchOptions { name, runs, json, targets, plots, keep: runs_dir, parts: part, way })
-                .await
+            let (keep, parts) = (runs_dir, part);
+            crate::bench::bench(BenchOptions { name, runs, json, targets, plots, keep, parts, way, scale_down }).await
         }
         Verb::Rehearse { runs, loopback } => crate::demo::rehearse(runs, loopback).await,
         Verb::Backend { spec } => crate::backend::serve(read(&spec)?).await.map(|()| true),
@@ -216,7 +223,11 @@ fn read<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     serde_json::from_slice(&text).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))
 }
 
-fn demo_options(demo: Demo) -> DemoOptions {
+fn demo_options(mut demo: Demo) -> DemoOptions {
+    let short = demo.short || demo.anchor || demo.links.is_some() || demo.rate.is_some() || demo.way.is_some();
+    if demo.story.is_empty() && !demo.all && !short {
+        demo.story.push(crate::pod_scenarios::payroll::PAYROLL_KUBERNETES.to_owned());
+    }
     let kept = demo.runs.is_some();
     let runs = demo.runs.unwrap_or_else(|| crate::ledger::home().join(format!("run-{}", std::process::id())));
     let names = demo.link_name.into_iter().collect();
@@ -255,6 +266,18 @@ mod tests {
     #[test]
     fn the_tree_is_sound() {
         Cli::command().debug_assert();
+    }
+    #[test]
+    fn demo_defaults_to_kubernetes_unless_a_flag_needs_the_short_scenarios() {
+        let scenarios = |flags: &[&str]| match Cli::parse_from([&["stage", "demo"], flags].concat()).verb {
+            Verb::Demo(demo) => demo_options(demo).stories,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(scenarios(&["--stay"]), ["payroll-kubernetes"]);
+        assert_eq!(scenarios(&["--story", "gray"]), ["gray"]);
+        for flag in ["--short", "--anchor", "--all", "--rate=50"] {
+            assert!(scenarios(&[flag]).is_empty(), "{flag}");
+        }
     }
     #[test]
     fn a_share_is_read_in_per_cent() {

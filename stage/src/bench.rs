@@ -4,6 +4,7 @@
 //! Owns the rows and their targets; refuses to judge what `summary` did not count.
 
 mod detection;
+mod kubernetes;
 mod outlive;
 mod promotion;
 
@@ -32,7 +33,7 @@ const STORIES: [&str; 6] =
 /// What is asked of a bench.
 #[derive(Debug, Clone)]
 pub(crate) struct BenchOptions {
-    /// `failover`, `stories`, `outlive`, `promotion` or `detection`.
+    /// `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`.
     pub name: String,
     /// How often each story is played.
     pub runs: u32,
@@ -44,20 +45,25 @@ pub(crate) struct BenchOptions {
     pub plots: Option<PathBuf>,
     /// Raw files of all runs are kept here; else they are counted and removed.
     pub keep: Option<PathBuf>,
-    /// Of `outlive` or `promotion` only these parts; none: all.
+    /// Of `outlive`, `promotion` or `kubernetes` only these parts; none: all.
     pub parts: Vec<String>,
     /// How clouds die in `outlive`; else in four ways in turn.
     pub way: Option<Fault>,
+    /// Divisor of every size in `kubernetes`.
+    pub scale_down: u32,
 }
 
 /// Runs, prints, writes. True where every row with a target met it.
 pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
     anyhow::ensure!(options.way.is_none() || options.name == "outlive", "`--way` belongs to `bench outlive`");
+    let kubernetes = options.name == "kubernetes";
+    anyhow::ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` belongs to `bench kubernetes`");
     for part in &options.parts {
         let known: &[&str] = match options.name.as_str() {
             "outlive" => &outlive::PARTS,
             "promotion" => &promotion::PARTS,
-            _ => anyhow::bail!("`--part` belongs to `bench outlive` and `bench promotion`"),
+            "kubernetes" => &kubernetes::ROWS,
+            _ => anyhow::bail!("`--part` belongs to `bench outlive`, `bench promotion` and `bench kubernetes`"),
         };
         anyhow::ensure!(known.contains(&part.as_str()), "no part `{part}`; there are: {}", known.join(", "));
     }
@@ -77,9 +83,10 @@ pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
         }
         "outlive" => outlive::measured(&mut stage, &options).await?,
         "promotion" => promotion::measured(&mut stage, &options).await?,
+        "kubernetes" => kubernetes::measured(&mut stage, &options).await?,
         other => {
             anyhow::bail!(
-                "no bench is called `{other}`; there are `failover`, `stories`, `outlive`, `promotion` and `detection`"
+                "no bench is called `{other}`; there are `failover`, `stories`, `outlive`, `promotion`, `detection` and `kubernetes`"
             )
         }
     };

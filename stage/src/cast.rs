@@ -1,6 +1,7 @@
 //! Everything that runs: backends, references, probers, server, proxies, subscribers, load. Owns starting, killing and
 //! bringing back by place ("what dies, dies with everything placed there"); refuses to measure and to tell stories.
 
+mod clusters;
 mod control;
 mod machines;
 
@@ -19,7 +20,7 @@ use crate::server_api::{Feed, Server};
 use crate::subscribers::SubscriberSpec;
 use crate::summary::{RUN_FILE, RunFacts};
 use crate::timeline::{Icon, Timeline};
-use crate::topology::{ControlPlane, Groups, Layout, OUTSIDE, Proxy, Sites, Topology, lay_out};
+use crate::topology::{ControlPlane, Groups, Layout, OUTSIDE, Proxy, Region, Sites, Topology, lay_out};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -102,7 +103,7 @@ impl Links {
 #[derive(Debug)]
 pub(crate) struct Cast {
     pub topology: Topology,
-    pub network: Network,
+    pub network: Arc<Network>,
     /// The fleet as the server holds it at the start, and the policy beside it.
     pub fleet: Fleet,
     pub policy: Vec<(String, String)>,
@@ -115,6 +116,8 @@ pub(crate) struct Cast {
     pub secrets: Secrets,
     pub envoy: Option<PathBuf>,
     running: BTreeMap<String, Running>,
+    /// Cluster agents that start after the server.
+    agents: Vec<Recipe>,
     tasks: tokio::task::JoinSet<()>,
     /// By proxy; shared by the steady reader and the readings at a mark.
     pub counts: BTreeMap<String, Counts>,
@@ -125,6 +128,13 @@ pub(crate) struct Cast {
 impl Cast {
     /// Lays out the network and starts everything in order; returns when all of it answers.
     pub(crate) async fn open(options: Options, shipped: Shipped, timeline: &Timeline) -> anyhow::Result<Self> {
+        let mut cast = Self::prepare(options, shipped.clone(), timeline)?;
+        cast.start_all(&shipped, timeline).await?;
+        Ok(cast)
+    }
+
+    /// Lays out the network and starts nothing yet.
+    pub(crate) fn prepare(options: Options, shipped: Shipped, timeline: &Timeline) -> anyhow::Result<Self> {
         let slot = Arc::new(Slot::take(&home())?);
         let work = home().join(format!("slot-{}.d", slot.number));
         let _ = std::fs::remove_dir_all(&work);
@@ -160,7 +170,7 @@ impl Cast {
         };
         let steered = topology.proxies.iter().filter(stands);
         let mut loads: BTreeMap<String, u64> = BTreeMap::new();
-        for proxy in steered {
+        for proxy in steered.filter(|_| !shipped.keep_demand) {
             *loads.entry(proxy.group.clone()).or_default() += options.rate;
         }
         let mut fleet = fleet_dir::at_home(shipped.fleet, &topology, &loads);
@@ -172,9 +182,9 @@ impl Cast {
         let apis: Vec<_> = topology.servers.iter().map(|s| s.api).collect();
         let server = Server::new(&apis, &secrets.token)?;
         let feed = Feed::to(&options.runs.join("server.jsonl"), topology.providers())?;
-        let mut cast = Self {
+        Ok(Self {
             topology,
-            network,
+            network: Arc::new(network),
             fleet,
             policy: shipped.policy,
             paths,
@@ -185,26 +195,21 @@ impl Cast {
             secrets,
             envoy,
             running: BTreeMap::new(),
+            agents: Vec::new(),
             tasks: tokio::task::JoinSet::new(),
             counts: BTreeMap::new(),
             slot,
-        };
-        cast.start_all(shipped.machines, &shipped.server_flags, timeline).await?;
-        Ok(cast)
+        })
     }
 
-    async fn start_all(
-        &mut self,
-        machines: Option<&str>,
-        server_flags: &[String],
-        timeline: &Timeline,
-    ) -> anyhow::Result<()> {
-        self.start_backends(machines)?;
+    /// Starts everything in order, and returns when all of it answers.
+    pub(crate) async fn start_all(&mut self, shipped: &Shipped, timeline: &Timeline) -> anyhow::Result<()> {
+        self.start_backends(shipped.machines)?;
         for (name, at) in self.topology.references.clone() {
             self.own(&format!("reference {name}"), OUTSIDE, &["reference", &at.to_string()])?;
         }
         if self.options.control {
-            self.start_control(server_flags, timeline).await?;
+            self.start_control(&shipped.server_flags, timeline).await?;
         }
         self.start_proxies(timeline).await?;
         if self.options.control && self.options.subscribers > 0 {
@@ -232,26 +237,33 @@ impl Cast {
 
     fn start_backends(&mut self, machines: Option<&str>) -> anyhow::Result<()> {
         for region in self.topology.regions.clone() {
-            let rps = region.capacity_milli_rps / 1000;
-            let spec = BackendSpec {
-                classes: self.topology.classes.iter().map(|c| (c.name.clone(), c.permitted.clone())).collect(),
-                // A sleep of 10 ms takes about 11: workers for the declared capacity, and no more.
-                workers: usize::try_from((rps * (SERVICE_MS + 1)).div_ceil(1000)).unwrap_or(1).max(1),
-                service_ms: SERVICE_MS,
-                raw: self.options.runs.join(format!("backend-{}.jsonl", region.name.replace('/', "-"))),
-                control: self.control_of(&region.name),
-                region: region.name.clone(),
-                jurisdiction: region.jurisdiction.clone(),
-                endpoints: region.endpoints.clone(),
-                gateway_of: None,
-            };
+            let mut spec = self.backend_spec(&region);
+            let listed =
+                |name: &str| self.fleet.endpoints.iter().any(|e| e.name.as_str() == name && !e.is_discovered());
+            spec.endpoints.retain(|name, _| listed(name));
             if machines == Some(&region.name) {
                 self.start_machines(&region.site, &spec)?;
-            } else {
+            } else if !spec.endpoints.is_empty() {
                 self.own_spec(&format!("backend {}", region.name), &region.site, "backend", &spec)?;
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn backend_spec(&self, region: &Region) -> BackendSpec {
+        let rps = region.capacity_milli_rps / 1000;
+        BackendSpec {
+            classes: self.topology.classes.iter().map(|c| (c.name.clone(), c.permitted.clone())).collect(),
+            // A sleep of 10 ms takes about 11: workers for the declared capacity, and no more.
+            workers: usize::try_from((rps * (SERVICE_MS + 1)).div_ceil(1000)).unwrap_or(1).max(1),
+            service_ms: SERVICE_MS,
+            raw: self.options.runs.join(format!("backend-{}.jsonl", region.name.replace('/', "-"))),
+            control: self.control_of(&region.name),
+            region: region.name.clone(),
+            jurisdiction: region.jurisdiction.clone(),
+            endpoints: region.endpoints.clone(),
+            gateway_of: None,
+        }
     }
 
     fn control_of(&self, region: &str) -> PathBuf {
@@ -311,7 +323,8 @@ impl Cast {
             "envoy" => self.options.control && self.envoy.is_some(),
             _ => self.options.control && self.options.edges,
         };
-        self.topology.proxies.iter().filter(stands).cloned().collect()
+        let has_demand = |p: &&Proxy| !self.topology.parts(p).is_empty();
+        self.topology.proxies.iter().filter(stands).filter(has_demand).cloned().collect()
     }
 
     /// The split that Tidegate serves before any fault; by capacity where nobody can be asked.
@@ -342,6 +355,7 @@ impl Cast {
     }
 
     async fn start_load(&mut self) -> anyhow::Result<()> {
+        let streams = self.fleet.services[0].routes.iter().any(|route| route.prefix == "/stream");
         let targets = self.proxies().into_iter().map(|p| {
             let parts = self.topology.parts(&p);
             // A class that may be anywhere, so that the stream never ends for a reason of law.
@@ -349,7 +363,7 @@ impl Cast {
                 self.topology.class(&x.class).map_or(0, |c| if c.permitted.is_empty() { 99 } else { c.permitted.len() })
             });
             Target {
-                stream_class: widest.map(|x| x.class.clone()).unwrap_or_default(),
+                stream_class: widest.filter(|_| streams).map(|x| x.class.clone()).unwrap_or_default(),
                 name: p.name,
                 address: p.address,
                 host: self.topology.host.clone(),

@@ -4,6 +4,7 @@ use crate::cast::{Cast, Options};
 use crate::databases::stories::{Story as DatabaseStory, outcome};
 use crate::fleet_dir;
 use crate::play::Player;
+use crate::pod_scenarios::real_pods::{self, PODS_MOVE};
 use crate::priced;
 use crate::shape::{Ailing, Database, DemoJson, Money, Rollout, Servers, Storm, StoryRow};
 use crate::stories::{self, Fault, Story};
@@ -46,8 +47,8 @@ fn chosen(options: &DemoOptions, network: Option<&str>) -> anyhow::Result<Vec<St
     if options.stories.is_empty() {
         return Ok(all.into_iter().filter(|s| options.all || s.short).collect());
     }
-    let names: Vec<&str> =
-        all.iter().map(|s| s.name).chain(DatabaseStory::ALL.map(DatabaseStory::name)).chain(priced::NAMES).collect();
+    let names = all.iter().map(|s| s.name).chain(DatabaseStory::ALL.map(DatabaseStory::name));
+    let names: Vec<&str> = names.chain(priced::NAMES).chain([PODS_MOVE]).collect();
     for asked in &options.stories {
         anyhow::ensure!(names.contains(&asked.as_str()), "no story `{asked}`; there are: {}", names.join(", "));
     }
@@ -62,9 +63,10 @@ pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     let mut databases = DatabaseStory::ALL.to_vec();
     let asked = |name: &str| options.stories.iter().any(|n| n == name) || (options.all && options.stories.is_empty());
     databases.retain(|s| asked(s.name()));
-    let priced: Vec<&str> = priced::NAMES.into_iter().filter(|name| asked(name)).collect();
+    // Each of these has a cast of its own.
+    let separate: Vec<&str> = priced::NAMES.into_iter().chain([PODS_MOVE]).filter(|name| asked(name)).collect();
     anyhow::ensure!(
-        !options.stay || wanted.len() + priced.len() > 0,
+        !options.stay || wanted.len() + separate.len() > 0,
         "--stay keeps proxies up, and these stories have none"
     );
     fresh(&options.cast.runs)?;
@@ -72,21 +74,25 @@ pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     for story in &databases {
         story.play(&options.cast.runs, &timeline).await?;
     }
-    for name in &priced {
-        let player = priced::play(name, &options.cast, &timeline).await?;
-        if options.stay && wanted.is_empty() && priced.last() == Some(name) {
+    for name in &separate {
+        let player = match *name {
+            PODS_MOVE => real_pods::play(&options.cast, &timeline).await?,
+            _ => Some(priced::play(name, &options.cast, &timeline).await?),
+        };
+        let Some(player) = player else { continue };
+        if options.stay && wanted.is_empty() && separate.last() == Some(name) {
             let ok = report(&timeline, &options)?;
             STAYS.get_or_init(|| ok);
-            stay(&player.cast, &timeline).await;
+            stay(&player, &timeline).await;
         }
-        player.cast.close().await;
+        player.close().await;
     }
     if !wanted.is_empty() {
         traffic(&options, &wanted, &timeline).await?;
     }
     let ok = report(&timeline, &options)?;
     let took = crate::clock::ms_between(started, crate::clock::now_ns()) / 1000;
-    timeline.always(&format!("{} stories in {took} s", wanted.len() + databases.len() + priced.len()));
+    timeline.always(&format!("{} stories in {took} s", wanted.len() + databases.len() + separate.len()));
     if !options.keep_runs {
         let _ = std::fs::remove_dir_all(&options.cast.runs);
     }
@@ -115,7 +121,7 @@ async fn traffic(options: &DemoOptions, wanted: &[Story], timeline: &Timeline) -
             timeline.say(Icon::Broken, &format!("not back to normal: {e:#}"));
         }
         STAYS.get_or_init(|| ok);
-        stay(&player.cast, timeline).await;
+        stay(&player, timeline).await;
     }
     player.cast.close().await;
     Ok(())
@@ -156,7 +162,7 @@ fn report(timeline: &Timeline, options: &DemoOptions) -> anyhow::Result<bool> {
 /// A run's directory must not hold another run's lines.
 fn fresh(dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir)?;
-    let used = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER]
+    let used = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER, PODS_MOVE, real_pods::SKIPPED_FILE]
         .iter()
         .chain(&priced::NAMES)
         .any(|name| dir.join(name).exists());
@@ -249,6 +255,9 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
         timeline.always(&format!("  {} the run's files: {fault}", timeline.paint("31", "!")));
     }
     for row in &json.stories {
+        if let Some(why) = &row.skipped {
+            timeline.always(&format!("  {} was skipped: {why}", row.name));
+        }
         for broken in &row.broken {
             timeline.always(&format!("  {} {}: {broken}", timeline.paint("31", "!"), row.name));
         }
@@ -415,7 +424,8 @@ fn cells(row: &StoryRow) -> Vec<String> {
 }
 
 /// Stays until interrupted.
-async fn stay(cast: &Cast, timeline: &Timeline) {
+async fn stay(player: &Player<'_>, timeline: &Timeline) {
+    let cast = &player.cast;
     let bin = cast.paths.bin.join("tidegate");
     let far = cast.topology.servers.iter().any(|s| !s.api.ip().is_loopback());
     let tidegate = format!("{}{}", bin.display(), if far { " --insecure-plaintext" } else { "" });
@@ -423,16 +433,23 @@ async fn stay(cast: &Cast, timeline: &Timeline) {
     timeline.always(&format!(
         "\nEverything stays up until Ctrl-C. In another terminal:\n\n  \
          export TIDEGATE_SERVER={apis} TIDEGATE_TOKEN_FILE={token}\n  \
-         {tidegate} status\n  {tidegate} edges\n  {tidegate} explain region aws/eu-central-1\n  \
+         {tidegate} status\n  {tidegate} edges\n  {tidegate} explain region {region}\n  \
          {tidegate} drain azure --reason 'trying it out' --wait\n  {tidegate} restore azure --reason 'done'\n  \
          {tidegate} events --follow\n  curl -H 'host: {host}' -H 'x-residency-class: eu' -i http://{edge}/\n\n  \
          logs: {logs}",
         apis = apis.join(","),
         token = cast.secrets.token_file.display(),
         host = cast.topology.host,
+        region = cast.topology.regions[0].name,
         edge = cast.topology.proxy("edge").map(|p| p.address.to_string()).unwrap_or_default(),
         logs = cast.paths.work.join("logs").display(),
     ));
+    if !player.clusters.is_empty() {
+        timeline.always(&format!("  {tidegate} clusters\n  {tidegate} workloads"));
+    }
+    for cluster in &player.clusters {
+        timeline.always(&format!("  {}     # {}", cluster.kubectl_command("get deployments,pods"), cluster.name));
+    }
     for server in &cast.topology.servers {
         if let Some(pid) = cast.pid(&server.name) {
             timeline.always(&format!("  kill -9 {pid}     # {}: watch the edges go on", server.name));

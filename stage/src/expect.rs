@@ -3,6 +3,7 @@
 
 mod priced;
 
+use crate::pod_scenarios::real_pods::PODS_MOVE;
 use crate::shape::{ProxyCount, StoryRow};
 use crate::stories::{BAD_ROLLOUT, DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE};
 
@@ -49,7 +50,7 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
     }
     match row.name.as_str() {
         // Weights alone move here: nobody may notice.
-        "operator-drain" | "recovery" | "forbidden-cheapest" => {
+        "operator-drain" | "recovery" | "forbidden-cheapest" | PODS_MOVE => {
             zero(failed, "requests failed while only weights moved");
             zero(m.failed_in_flight, "requests under way failed while only weights moved");
             zero(m.reached_drained, "requests reached a drained place after it was said to be empty");

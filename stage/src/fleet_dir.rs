@@ -19,24 +19,46 @@ pub(crate) struct Shipped {
     pub server_flags: Vec<String>,
     /// A region whose endpoints are a process each, so that they can die one by one.
     pub machines: Option<&'static str>,
+    /// The declared demand stays as it is, and is not replaced by the load that is really sent.
+    pub keep_demand: bool,
 }
 
 /// Reads the shipped example.
 pub(crate) fn example() -> anyhow::Result<Shipped> {
-    let loaded = tidegate_config::load_documents(tidegate_config::example_payroll())
-        .map_err(|e| anyhow::anyhow!("the shipped example: {e:?}"))?;
+    load_example(tidegate_config::example_payroll())
+}
+
+/// Reads the payroll example with some of its files replaced or added.
+pub(crate) fn example_with(files: &[(&str, &str)]) -> anyhow::Result<Shipped> {
+    let mut documents = tidegate_config::example_payroll();
+    documents.retain(|(path, _)| files.iter().all(|(replaced, _)| replaced != path));
+    documents.extend(files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())));
+    load_example(documents)
+}
+
+impl Shipped {
+    /// Adds a file that is handed on as it is, and loads the fleet again with it.
+    pub(crate) fn with_file(mut self, path: &str, text: String) -> anyhow::Result<Self> {
+        self.policy.push((path.to_owned(), text));
+        let loaded = tidegate_config::load_documents(documents(&self.fleet, &self.policy)?);
+        Ok(Self { fleet: loaded.map_err(|faults| anyhow::anyhow!("{faults}"))?.fleet, ..self })
+    }
+}
+
+fn load_example(documents: Vec<(String, String)>) -> anyhow::Result<Shipped> {
+    let loaded = tidegate_config::load_documents(documents).map_err(|e| anyhow::anyhow!("the shipped example: {e}"))?;
     let names = |texts: &[(String, String)]| texts.iter().map(|(path, _)| path.clone()).collect::<Vec<_>>();
     let spec = json!({"files": names(&loaded.policy), "tests": names(&loaded.policy_tests)});
     let mut policy = vec![file("policy.yaml", &[document("Policy", "residency", &spec)])?];
     policy.extend(loaded.policy);
     policy.extend(loaded.policy_tests);
-    Ok(Shipped { fleet: loaded.fleet, policy, server_flags: Vec::new(), machines: None })
+    Ok(Shipped { fleet: loaded.fleet, policy, server_flags: Vec::new(), machines: None, keep_demand: false })
 }
 
 /// Puts the stage's addresses into `fleet`, 20 s for minimum residency (a demo has no half hour), and declares the load
 /// that is really sent: `loads` is requests per second by client group.
 pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<String, u64>) -> Fleet {
-    for endpoint in &mut fleet.endpoints {
+    for endpoint in fleet.endpoints.iter_mut().filter(|e| !e.is_discovered()) {
         if let Some(at) = topology.regions.iter().find_map(|r| r.endpoints.get(endpoint.name.as_str())) {
             endpoint.host = at.ip().to_string();
             endpoint.port = at.port();
@@ -256,7 +278,8 @@ fn service(fleet: &Fleet, service: &Service) -> String {
         }
     }
     let classes: Vec<Value> = service.classes.iter().map(|c| class(fleet, &fleet.classes[c.at()])).collect();
-    let own = |e: &&tidegate_domain::Endpoint| fleet.services[e.service.at()].name == service.name;
+    let own =
+        |e: &&tidegate_domain::Endpoint| fleet.services[e.service.at()].name == service.name && !e.is_discovered();
     let endpoints: Vec<Value> = fleet
         .endpoints
         .iter()

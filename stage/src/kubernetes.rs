@@ -10,13 +10,17 @@
 //! # Ok(()) }
 //! ```
 
+mod cluster;
 mod control_plane;
 mod fake_gateway;
 mod fake_nodes;
+pub(crate) mod real_node;
 
+pub(crate) use cluster::Cluster;
+pub(crate) use control_plane::Host;
 pub use control_plane::{ControlPlane, Rates};
 pub use fake_gateway::FakeGateway;
-pub(crate) use fake_gateway::ServiceRef;
+pub(crate) use fake_gateway::{ServiceRef, open_backend_spec};
 pub use fake_nodes::{FakeNodes, NodeOptions};
 
 use anyhow::{Context, Result};

@@ -11,6 +11,7 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 /// Runs that one machine can hold at once.
 const SLOTS: u8 = 16;
@@ -55,6 +56,9 @@ impl Slot {
     pub(crate) fn link(&self, name: &str) {
         self.record(&format!("link {name}"));
     }
+    pub(crate) fn cgroup(&self, path: &Path) {
+        self.record(&format!("cgroup {}", path.display()));
+    }
     pub(crate) fn process(&self, pid: u32) {
         if let Some(start) = start_time(pid) {
             self.record(&format!("pid {pid} {start}"));
@@ -98,12 +102,33 @@ fn remove(record: &str) {
         }
     }
     for line in &lines {
+        if let [kind, path] = &line[..]
+            && kind == "cgroup"
+        {
+            remove_cgroup(Path::new(path));
+        }
+    }
+    for line in &lines {
         let args: &[&str] = match &line[..] {
             [kind, name] if kind == "netns" => &["netns", "del", name.as_str()],
             [kind, name] if kind == "link" => &["link", "del", name.as_str()],
             _ => continue,
         };
         let _ = Command::new("ip").args(args).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    }
+}
+
+/// Removes a cgroup and those below it. That fails until their killed processes have exited, so it is retried.
+fn remove_cgroup(path: &Path) {
+    fn remove_tree(path: &Path) {
+        let children = std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+        children.filter(|child| child.is_dir()).for_each(|child| remove_tree(&child));
+        let _ = std::fs::remove_dir(path);
+    }
+    let begun = Instant::now();
+    while path.exists() && begun.elapsed() < Duration::from_secs(5) {
+        remove_tree(path);
+        std::thread::yield_now();
     }
 }
 

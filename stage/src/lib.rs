@@ -20,6 +20,7 @@ mod ledger;
 mod load;
 mod network;
 mod play;
+mod pod_scenarios;
 mod priced;
 mod process;
 mod programs;

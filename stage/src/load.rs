@@ -50,7 +50,7 @@ pub(crate) struct Target {
     pub rate: u64,
     /// Classes.
     pub parts: Vec<Part>,
-    /// Class of the long stream.
+    /// Class of the long stream. Empty: none is opened.
     pub stream_class: String,
 }
 
@@ -67,7 +67,9 @@ pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
         // Proxies are served out of step, so that they do not burst together.
         let offset = Duration::from_micros(1_300 * i as u64);
         tasks.spawn(arrivals(target.clone(), offset, pace_rx, Arc::clone(&lines)));
-        tasks.spawn(long_stream(target.clone(), Arc::clone(&lines)));
+        if !target.stream_class.is_empty() {
+            tasks.spawn(long_stream(target.clone(), Arc::clone(&lines)));
+        }
     }
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(order)) = orders.next_line().await {

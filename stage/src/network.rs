@@ -147,7 +147,7 @@ fn outer(slot: u8, last: u8) -> Ipv4Addr {
     Ipv4Addr::new(198, 18, slot, last)
 }
 
-fn namespace(slot: u8, site: &str) -> String {
+pub(crate) fn namespace(slot: u8, site: &str) -> String {
     format!("tg{slot}-{}", site.replace('/', "-"))
 }
 
@@ -164,17 +164,7 @@ fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
     let bridge = space(slot, "bridge")?;
     batch(Some(&bridge), &["link add br0 type bridge".into(), "link set br0 up".into(), "link set lo up".into()])?;
     for (i, (site, _)) in sites.iter().enumerate() {
-        let own = space(slot, site)?;
-        let port = format!("port{i}");
-        batch(
-            Some(&bridge),
-            &[
-                format!("link add {port} type veth peer name eth0 netns {own}"),
-                format!("link set {port} master br0"),
-                format!("link set {port} up"),
-            ],
-        )?;
-        batch(Some(&own), &["link set lo up".into(), "link set eth0 up".into()])?;
+        join_bridge(slot, site, &format!("port{i}"))?;
     }
     // The stage itself, and a person with a terminal, look in from here.
     let here = format!("tg{n}-host");
@@ -188,6 +178,30 @@ fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
         ],
     )?;
     batch(Some(&bridge), &["link set host master br0".into(), "link set host up".into()])
+}
+
+/// Creates the namespace of a site, connects it to `port` of the bridge, and returns its name.
+fn join_bridge(slot: &Slot, site: &str, port: &str) -> anyhow::Result<String> {
+    let own = space(slot, site)?;
+    batch(
+        Some(&namespace(slot.number, "bridge")),
+        &[
+            format!("link add {port} type veth peer name eth0 netns {own}"),
+            format!("link set {port} master br0"),
+            format!("link set {port} up"),
+        ],
+    )?;
+    batch(Some(&own), &["link set lo up".into(), "link set eth0 up".into()])?;
+    Ok(own)
+}
+
+/// Adds a site for a real Kubernetes node. Its bridge `pods` extends the run's network, so pods need no routing.
+pub(crate) fn add_node_site(slot: &Slot, site: &str, ip: Ipv4Addr) -> anyhow::Result<()> {
+    let own = join_bridge(slot, site, &format!("node{}", ip.octets()[3]))?;
+    // A bridge without a fixed hardware address changes it when a pod joins or leaves.
+    let create = format!("link add pods address 02:00:00:00:00:{:02x} type bridge", ip.octets()[3]);
+    let address = format!("addr add {ip}/24 dev pods");
+    batch(Some(&own), &[create, "link set eth0 master pods".into(), address, "link set pods up".into()])
 }
 
 /// Routes the slot's 4,096 pod addresses (RFC 2544) to this machine until the slot is dropped, and returns the first.

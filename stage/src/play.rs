@@ -5,10 +5,13 @@ mod ailing;
 mod control;
 mod outage;
 mod people;
+mod pods;
 mod priced;
 mod rollout;
 mod senses;
 mod splits;
+
+pub(crate) use pods::follow_pods;
 
 use crate::backend::ANCHOR;
 use crate::cast::Cast;
@@ -29,6 +32,8 @@ const SETTLED: Duration = Duration::from_secs(12);
 /// A stage on which stories are played one after the other.
 #[derive(Debug)]
 pub(crate) struct Player<'a> {
+    /// Of a scenario with Kubernetes.
+    pub clusters: Vec<crate::kubernetes::Cluster>,
     pub cast: Cast,
     /// Of a story with prices.
     pub props: Option<crate::priced::Props>,
@@ -62,6 +67,7 @@ impl<'a> Player<'a> {
         let original = cast.server.splits().await.map(|(_, s)| s).unwrap_or_default();
         let http = reqwest::Client::builder().timeout(Duration::from_millis(800)).no_proxy().build()?;
         Ok(Self {
+            clusters: Vec::new(),
             cast,
             props: None,
             marks,
@@ -88,7 +94,7 @@ impl<'a> Player<'a> {
         self.marks.write(&Mark { t_ns, story: self.story.clone(), what });
     }
     /// Something that must be so; the summary takes it from the marks.
-    fn claim(&self, text: &str, held: bool) {
+    pub(crate) fn claim(&self, text: &str, held: bool) {
         self.timeline.say(if held { Icon::Held } else { Icon::Broken }, text);
         self.mark(MarkKind::Claim { text: text.to_owned(), held });
     }
@@ -177,6 +183,14 @@ impl<'a> Player<'a> {
         }
     }
 
+    /// Ends the clusters and the cast.
+    pub(crate) async fn close(self) {
+        // Pods answer until the load has ended.
+        let Self { clusters, cast, .. } = self;
+        cast.close().await;
+        drop(clusters);
+    }
+
     /// Between stories: everything stands, and carries what it carried at the start.
     pub(crate) async fn make_whole(&mut self) -> anyhow::Result<()> {
         let idle =
@@ -250,6 +264,7 @@ impl<'a> Player<'a> {
             Step::ServerBack(bound) => self.server_back(*bound).await?,
             Step::RestartEdge => self.restart_edge().await?,
             Step::Money(turn) => self.turn(turn).await?,
+            Step::Pods(step) => self.pod_step(step).await?,
             Step::Control => self.control(),
             Step::SharesSame => {
                 let now = self.splits().await;

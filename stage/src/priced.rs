@@ -6,6 +6,7 @@ use crate::cast::{Cast, Options};
 use crate::databases::{Cell, Ground, Load, Plan, Region};
 use crate::fleet_dir::{self, Shipped};
 use crate::play::Player;
+use crate::pod_scenarios::payroll::{self, PAYROLL_KUBERNETES};
 use crate::stories::{Step, Story};
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
@@ -19,7 +20,7 @@ pub(crate) const SPIKE: &str = "price-spike";
 pub(crate) const STORM: &str = "eviction-storm";
 pub(crate) const PAYROLL: &str = "payroll";
 /// Each is also the folder of its raw files, under the run's.
-pub(crate) const NAMES: [&str; 3] = [SPIKE, STORM, PAYROLL];
+pub(crate) const NAMES: [&str; 4] = [SPIKE, STORM, PAYROLL, PAYROLL_KUBERNETES];
 
 /// The class that is followed on screen, and the pool that carries most of it at first.
 pub(crate) const CLASS: &str = "payroll/eu";
@@ -107,6 +108,7 @@ fn story(name: &'static str) -> Story {
                 Money(Turn::Show("audit")),
             ],
         ),
+        PAYROLL_KUBERNETES => (payroll::HEADLINE, payroll::steps()),
         _ => (
             "us-east-1 dies with the database's primary, while Azure's price spikes and Belgium costs $0 and 0 g",
             vec![
@@ -134,11 +136,14 @@ pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a 
     let mut shipped = fleet(name)?;
     shipped.server_flags.push(format!("--signals={}", stock(&feeds, &shipped.fleet, &runs.join("feeds"))?));
     let mut cell = None;
-    if name == PAYROLL {
+    if has_database(name) {
         ensure!(Cell::is_possible(), "`{name}` takes PostgreSQL and etcd: run `cargo xtask setup`");
-        let plan =
-            Plan { regions: AMERICA.map(|name| Region { name, jurisdiction: "US" }).to_vec(), ..Plan::default() };
-        let made = cell.insert(Cell::undriven(Ground::on_loopback()?, &plan, "payroll/us-ca").await?);
+        let (regions, class) = match name {
+            PAYROLL => (AMERICA.map(|name| Region { name, jurisdiction: "US" }), "payroll/us-ca"),
+            _ => (payroll::DATABASE_REGIONS, "payroll/us"),
+        };
+        let plan = Plan { regions: regions.to_vec(), ..Plan::default() };
+        let made = cell.insert(Cell::undriven(Ground::on_loopback()?, &plan, class).await?);
         shipped.server_flags.extend(made.driving_flags());
         timeline.say(Icon::Note, "Belgium's $0 and 0 g are declared: from a feed, they would be refused as absurd");
     }
@@ -150,7 +155,10 @@ pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a 
     }
     let servers = ControlPlane::Alone;
     let options = Options { runs, servers, loopback: true, anchor: false, links: None, rate: RATE, ..usual.clone() };
-    let mut cast = Cast::open(options, shipped, timeline).await?;
+    let mut cast = Cast::prepare(options, shipped.clone(), timeline)?;
+    let clusters =
+        if name == PAYROLL_KUBERNETES { payroll::start_clusters(&mut cast, timeline).await? } else { vec![] };
+    cast.start_all(&shipped, timeline).await?;
     if name == STORM {
         cast.start_watchers(POOL, |machine| feeds.notices_url(Kind::AzureNotices, machine)).await?;
         timeline.say(
@@ -165,27 +173,35 @@ pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a 
     cast.write_facts(&[name])?;
     let mut player = Player::new(cast, timeline).await?;
     player.props = Some(Props { feeds, database: cell.map(|cell| (cell.load(), cell)), decision: 0 });
+    player.clusters = clusters;
     player.play_priced(&story(name)).await;
     player.replay_all().await;
     Ok(player)
 }
 
+/// Whether us-east-1 dies in this scenario, with the primary of a database.
+pub(crate) fn has_database(name: &str) -> bool {
+    [PAYROLL, PAYROLL_KUBERNETES].contains(&name)
+}
+
 /// The priced example, begun where it is cheapest. But for [`PAYROLL`], only [`CLASS`] is weighed.
 fn fleet(name: &str) -> Result<Shipped> {
-    let mut shipped = fleet_dir::example()?;
-    let kept = |document: &&str| name == PAYROLL || !document.contains("kind: Workload") || document.contains(CLASS);
-    let mut prices = tidegate_config::EXAMPLE_PRICES.split_inclusive("---\n").filter(kept).collect::<String>();
+    let (mut shipped, prices) = match name {
+        PAYROLL_KUBERNETES => (payroll::fleet()?, payroll::PRICES),
+        _ => (fleet_dir::example()?, tidegate_config::EXAMPLE_PRICES),
+    };
+    let kept = |document: &&str| has_database(name) || !document.contains("kind: Workload") || document.contains(CLASS);
+    let mut prices = prices.split_inclusive("---\n").filter(kept).collect::<String>();
     let mut edit = |from: &str, to: &str| {
         ensure!(prices.contains(from), "the priced example has no `{from}` any more");
         prices = prices.replacen(from, to, 1);
         Ok(())
     };
     edit("  carbonPrice", if name == STORM { "  tick: 1s\n  carbonPrice" } else { "  hour: 1min\n  carbonPrice" })?;
-    if name == PAYROLL {
+    if has_database(name) {
         edit("listPrice: $0.10", "listPrice: $0")?;
         edit("110 g/kWh", "0 g/kWh")?;
     }
-    shipped.policy.push(("prices.yaml".to_owned(), prices));
     let fleet = &mut shipped.fleet;
     let pool = fleet.region(&RegionName::new(POOL)?).context("the example has no such pool")?;
     fleet.regions[pool.at()].cost_per_million = PicoDollars::DOLLAR.part(25, 100);
@@ -204,8 +220,7 @@ fn fleet(name: &str) -> Result<Shipped> {
     } else {
         (fleet.rules.min_residency, fleet.rules.settle) = (Millis(30_000), Millis(5_000));
     }
-    let loaded = tidegate_config::load_documents(fleet_dir::documents(fleet, &shipped.policy)?);
-    Ok(Shipped { fleet: loaded.map_err(|faults| anyhow::anyhow!("{faults}"))?.fleet, ..shipped })
+    shipped.with_file("prices.yaml", prices)
 }
 
 /// Gives the fake its figures, and the server's file that points to it.
@@ -216,8 +231,9 @@ fn stock(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
         feeds.set(&region, Signal::Carbon(pool.carbon.unwrap_or(0), CarbonMethod::AverageLifecycle));
     }
     set_spot(feeds, "", 1);
-    let of =
-        |provider| SPOT.iter().map(|spot| spot.0).filter(|region| region.starts_with(provider)).collect::<Vec<_>>();
+    let serves = |name: &&str| fleet.regions.iter().any(|r| !r.vantage_only && r.name.to_string() == *name);
+    let serving = || SPOT.iter().map(|spot| spot.0).filter(serves);
+    let of = |provider| serving().filter(|region| region.starts_with(provider)).collect::<Vec<_>>();
     let [aws, azure, gcp] = ["aws", "azure", "gcp"].map(of);
     let all = [
         (Kind::AwsSpot, &aws[..]),
@@ -241,6 +257,6 @@ mod tests {
     #[test]
     fn the_shipped_example_can_be_made_into_the_fleet_of_each_story() {
         let weighed = |name| super::fleet(name).unwrap().fleet.economics.unwrap().workloads.len();
-        assert_eq!(super::NAMES.map(weighed), [1, 1, 5]);
+        assert_eq!(super::NAMES.map(weighed), [1, 1, 5, 3]);
     }
 }

@@ -104,6 +104,20 @@ pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> anyhow:
     Ok(recipe)
 }
 
+/// `cluster-agent`.
+pub(crate) fn cluster_agent(
+    paths: &Paths,
+    topology: &Topology,
+    cluster: &str,
+    site: &str,
+    kubeconfig: &Path,
+) -> anyhow::Result<Recipe> {
+    let args = [("--cluster", cluster.to_owned()), ("--kubeconfig", kubeconfig.display().to_string())];
+    let mut recipe = recipe(paths, &format!("agent {cluster}"), site, paths.program("cluster-agent")?, &args);
+    recipe.args.extend(servers(topology));
+    Ok(recipe)
+}
+
 /// All servers, for a part that follows one of them.
 fn servers(topology: &Topology) -> Vec<String> {
     let named = topology.servers.iter().flat_map(|s| ["--server".to_owned(), format!("http://{}", s.ads)]);

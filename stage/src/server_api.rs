@@ -14,7 +14,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::{
     DatabaseLine, Databases, DecisionDetail, Document, Done, DrainAnswer, DrainRequest, DrainState, Drains, Edges,
-    EventLine, ReloadRequest, Replay, RestoreRequest, RolloutLine, Rollouts, Splits, Status, Verdicts,
+    EventLine, ReloadRequest, Replay, RestoreRequest, RolloutLine, Rollouts, Splits, Status, Verdicts, WorkloadLine,
+    Workloads,
 };
 
 /// One class at one group.
@@ -79,6 +80,9 @@ impl Server {
     pub(crate) async fn database(&self, name: &str) -> anyhow::Result<DatabaseLine> {
         let all: Databases = self.get("/v1/databases").await?;
         all.databases.into_iter().find(|d| d.name == name).ok_or_else(|| anyhow::anyhow!("no database `{name}`"))
+    }
+    pub(crate) async fn workloads(&self) -> anyhow::Result<Vec<WorkloadLine>> {
+        Ok(self.get::<Workloads>("/v1/workloads").await?.workloads)
     }
     /// Generation and splits.
     pub(crate) async fn splits(&self) -> anyhow::Result<(u64, Vec<Split>)> {

@@ -42,7 +42,8 @@ impl StoryRow {
     /// Something dies in it, and a verdict has to come.
     pub(crate) fn is_outage(&self) -> bool {
         self.name.starts_with("provider-")
-            || ["capacity-cascade", "two-providers", "control-plane-death", FAR, DEAD_CLOUD, crate::priced::PAYROLL]
+            || crate::priced::has_database(&self.name)
+            || ["capacity-cascade", "two-providers", "control-plane-death", FAR, DEAD_CLOUD]
                 .contains(&self.name.as_str())
     }
 }

@@ -94,6 +94,8 @@ pub(crate) enum Step {
     RestartEdge,
     /// Of a story with prices.
     Money(crate::priced::Turn),
+    /// A step that concerns Kubernetes clusters.
+    Pods(crate::pod_scenarios::PodStep),
     /// The part of the story that must trip the counter.
     Control,
     /// The shares did not change since `Before`.

@@ -14,6 +14,7 @@ mod span;
 
 use crate::clock::ms_between;
 use crate::expect;
+use crate::pod_scenarios::real_pods;
 use crate::raw::{
     BackendLine, LoadLine, Mark, MarkKind, Named, Outcome, Received, Sent, Served, ServerLine, Traffic, Tries,
     read_lines,
@@ -63,9 +64,10 @@ pub(crate) const SEVERAL: &str = "several-servers";
 /// The summary of a run's directory, with those of the parts that lie under it.
 pub(crate) fn of(dir: &Path) -> anyhow::Result<DemoJson> {
     let databases = crate::databases::stories::outcome::rows(dir)?;
-    let parts: Vec<_> =
-        [SEVERAL].iter().chain(&crate::priced::NAMES).map(|part| dir.join(part)).filter(|part| part.exists()).collect();
-    let mut all = if (databases.is_empty() && parts.is_empty()) || dir.join(RUN_FILE).exists() {
+    let skipped = real_pods::skipped_row(dir);
+    let parts = [SEVERAL].iter().chain(&crate::priced::NAMES).chain(&[real_pods::PODS_MOVE]);
+    let parts: Vec<_> = parts.map(|part| dir.join(part)).filter(|part| part.exists()).collect();
+    let mut all = if (databases.is_empty() && parts.is_empty() && skipped.is_none()) || dir.join(RUN_FILE).exists() {
         Run::read(dir)?.summarise()
     } else {
         DemoJson {
@@ -78,13 +80,16 @@ pub(crate) fn of(dir: &Path) -> anyhow::Result<DemoJson> {
     };
     for part in parts {
         let part = Run::read(&part)?.summarise();
+        if all.stories.is_empty() {
+            all.network = part.network;
+        }
         all.envoy_version = part.envoy_version;
         all.ok &= part.ok;
         all.stories.extend(part.stories);
         all.faults.extend(part.faults);
     }
     all.ok &= databases.iter().all(|row| row.broken.is_empty());
-    all.stories.extend(databases);
+    all.stories.extend(databases.into_iter().chain(skipped));
     Ok(all)
 }
 

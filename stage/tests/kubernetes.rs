@@ -38,6 +38,8 @@ async fn fake_gateway_follows_fake_pods_across_an_api_server_restart() -> Result
         wait_for_status(&format!("http://{address}:8080/"), 200).await?;
     }
 
+    cluster.kubectl(&["-n", "kube-node-lease", "wait", "--for=create", "lease/fake-0", "--timeout=120s"]).await?;
+
     let account = cluster.service_account_kubeconfig("shop", "default").await?;
     let refused = cluster.kubectl(&["get", "pods", "--kubeconfig", &account.to_string_lossy()]).await;
     ensure!(refused.is_err_and(|error| error.to_string().contains("system:serviceaccount:shop:default")));

@@ -1,39 +1,54 @@
-//! The short demo, headless: it holds, and its files alone give the same summary.
+//! The Kubernetes scenarios of the demo, headless: they hold, and their raw files alone give the same summary.
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 use std::time::Duration;
 use tidegate_e2e::parts::alone;
 use tidegate_e2e::process::envoy;
 use tidegate_e2e::{NO_ENVOY, left_out, played};
 
-const LIMIT: Duration = Duration::from_secs(240);
+/// The default demo takes under three minutes on an idle machine.
+const LIMIT: Duration = Duration::from_secs(300);
 
-/// `4 stories in 99 s`.
-fn took(printed: &str) -> Option<u64> {
-    let line = printed.lines().rev().find(|l| l.contains(" stories in "))?;
-    line.split(" stories in ").nth(1)?.split_whitespace().next()?.parse().ok()
+/// Plays one scenario, whose own checks must all hold, and returns its row of the summary.
+async fn play(args: &[&str]) -> Result<Value> {
+    let _machine = alone().await;
+    let dir = tempfile::tempdir()?;
+    let (summary, _) = played::demo(args, dir.path(), LIMIT).await?;
+    let recomputed = played::verify(dir.path()).await?;
+    ensure!(summary == recomputed, "the raw files give another summary:\n{summary:#}\n{recomputed:#}");
+    ensure!(summary["ok"] == true && summary["faults"] == serde_json::json!([]), "{summary:#}");
+    summary["stories"].get(0).cloned().context("no scenario was played")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_short_demo_holds_and_its_files_give_the_same_summary() -> Result<()> {
+async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Result<()> {
     if envoy().is_none() {
         return left_out(NO_ENVOY);
     }
-    let _machine = alone().await;
-    let dir = tempfile::tempdir()?;
-    let (first, printed) = played::demo(&[], dir.path(), LIMIT).await?;
-    let seconds = took(&printed).context("the demo does not say how long it took")?;
-    // Two minutes on an idle machine; one with a busy neighbour is no defect.
-    ensure!(seconds < 200, "the short story took {seconds} s: far more than two minutes");
-    let second = played::verify(dir.path()).await?;
-    ensure!(first == second, "the files say another thing:\n{first:#}\n{second:#}");
-    let stories = first["stories"].as_array().context("no stories")?;
-    ensure!(stories.len() >= 4 && first["ok"] == true, "{first:#}");
-    ensure!(first["faults"] == serde_json::json!([]), "{first:#}");
-    for story in stories {
-        ensure!(story["skipped"].is_null(), "a story of the short demo was not played: {story:#}");
-        ensure!(story["requests"].as_u64().unwrap_or(0) > 0, "a story without requests: {story:#}");
-        ensure!(story["forbidden_requests"] == 0 && story["double_posts"] == 0, "{story:#}");
+    if !tidegate_stage::kubernetes::is_installed() {
+        return Ok(());
     }
+    let row = play(&[]).await?;
+    ensure!(row["name"] == "payroll-kubernetes" && row["skipped"].is_null(), "{row:#}");
+    ensure!(row["forbidden_requests"] == 0 && row["double_posts"] == 0, "{row:#}");
+    ensure!(row["money"]["belgium_others"] == 0 && row["money"]["moves"] == 1, "{row:#}");
+    ensure!(row["database"]["lost_rows"] == 0, "{row:#}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_moves_real_pods_without_a_failed_request() -> Result<()> {
+    if envoy().is_none() {
+        return left_out(NO_ENVOY);
+    }
+    let row = play(&["--story", "pods-move"]).await?;
+    // No installation can give a machine the cgroups that a kubelet needs, so a skip is not a failure.
+    if let Some(reason) = row["skipped"].as_str() {
+        eprintln!("skipped: {reason}");
+        return Ok(());
+    }
+    ensure!(row["requests"].as_u64() > Some(0), "{row:#}");
+    ensure!(row["failed_get"] == 0 && row["failed_post"] == 0 && row["shed"] == 0, "{row:#}");
     Ok(())
 }

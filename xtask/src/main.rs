@@ -29,7 +29,7 @@ enum Verb {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Plays the story: a provider dies, traffic moves, an operator drains. Arguments go to `tidegate-stage demo`.
+    /// Plays a scenario: by default a region dies, prices jump, and pods and traffic move. Arguments go to `tidegate-stage demo`.
     Demo {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
@@ -43,7 +43,7 @@ enum Verb {
     Ci,
     /// The house rules: arrows between rooms, sizes, left-overs, error pages, licences.
     Tidy,
-    /// Runs a benchmark: `failover`, `stories`, `outlive`, `promotion`, `detection`, `economics`, `plan`, `prober`, `upgrade`. Arguments after the name go to it.
+    /// Runs a benchmark: `failover`, `stories`, `outlive`, `promotion`, `detection`, `kubernetes`, `economics`, `plan`, `prober`, `upgrade`. Arguments after the name go to it.
     Bench {
         name: String,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

@@ -153,7 +153,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
             setup::serf()?;
             as_shipped(name, &rest)
         }
-        "outlive" | "promotion" => as_shipped(name, &rest),
+        "outlive" | "promotion" | "kubernetes" => as_shipped(name, &rest),
         "plan" => {
             let mut all = vec!["bench", "--package", "tidegate-benches", "--bench", "plan", "--"];
             all.extend(rest);
@@ -162,7 +162,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "prober" => prober::bench(&args),
         "upgrade" => upgrade::bench(&args),
         other => {
-            let known = "`failover`, `stories`, `outlive`, `promotion`, `detection`, `economics`, `plan`, `prober` and `upgrade`";
+            let known = "`failover`, `stories`, `outlive`, `promotion`, `detection`, `kubernetes`, `economics`, `plan`, `prober` and `upgrade`";
             bail!("no bench is called `{other}`; there are {known}")
         }
     }

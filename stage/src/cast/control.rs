@@ -38,6 +38,7 @@ impl Cast {
             let server = self.server.at(i);
             self.tasks.spawn(server.follow(Arc::clone(&self.feed)));
         }
+        self.start_agents().await?;
         for vantage in self.topology.vantages.clone() {
             self.start(&programs::prober(&self.paths, &self.topology, &self.secrets, &vantage)?)?;
         }

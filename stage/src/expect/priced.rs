@@ -1,6 +1,6 @@
 //! What must hold in the stories with prices. The times of `payroll` are the product's promise, and so are judged here.
 
-use crate::priced::{NAMES, PAYROLL, SPIKE, STORM};
+use crate::priced::{NAMES, SPIKE, STORM, has_database};
 use crate::shape::StoryRow;
 
 /// A quarter of an hour of prices: longer than the spike that must move nothing.
@@ -16,9 +16,9 @@ pub(super) fn broken(row: &StoryRow) -> Vec<String> {
         (money.belgium_others == 0, "Belgium saw requests that may not be there"),
         (money.belgium_open > 0, "Belgium served nothing at all: that it saw nothing forbidden proves little"),
         (money.unfounded_moves == 0, "a move had too little evidence, or was not forecast to pay"),
-        (name == PAYROLL || m.failed_get + m.failed_post + m.failed_in_flight == 0, "requests failed"),
+        (has_database(name) || m.failed_get + m.failed_post + m.failed_in_flight == 0, "requests failed"),
     ];
-    if name == SPIKE || name == PAYROLL {
+    if name == SPIKE || has_database(name) {
         all.extend([
             (money.refusals > 0, "no move was refused with its numbers"),
             (money.moves == 1, "payroll/eu did not move exactly once"),
@@ -38,7 +38,7 @@ pub(super) fn broken(row: &StoryRow) -> Vec<String> {
             (storm.spans_over_limit == 0, "a region, or the machines that stayed, were over their limit"),
         ]);
     }
-    if name == PAYROLL {
+    if has_database(name) {
         all.extend([
             (m.fault_to_all_acked_ms.is_some_and(|ms| ms < 5_000), "traffic had not moved within 5 s"),
             (m.failed_high_after_ack == 0, "requests of the highest class failed after all had acknowledged"),
@@ -54,6 +54,7 @@ pub(super) fn broken(row: &StoryRow) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::priced::PAYROLL;
     use crate::shape::{Database, Measures, Money, Storm};
 
     type Change = fn(&mut Measures, &mut Money, &mut Storm);

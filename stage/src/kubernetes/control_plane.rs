@@ -55,6 +55,13 @@ impl std::fmt::Debug for ControlPlane {
     }
 }
 
+impl Drop for ControlPlane {
+    /// Removes etcd's data, which is over 100 MB even for an empty cluster. The logs stay.
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(self.dir.join("etcd-0"));
+    }
+}
+
 impl ControlPlane {
     /// Starts on free loopback ports, with state and logs in `dir`. Returns when the controllers run.
     ///

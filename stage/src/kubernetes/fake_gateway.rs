@@ -61,7 +61,7 @@ fn ready_endpoints(slice: &EndpointSlice) -> usize {
 }
 
 /// A backend that accepts every class, with its files in `dir`.
-pub(super) fn open_backend_spec(dir: &Path) -> BackendSpec {
+pub(crate) fn open_backend_spec(dir: &Path) -> BackendSpec {
     BackendSpec {
         region: String::new(),
         jurisdiction: String::new(),

@@ -29,6 +29,7 @@ impl Player<'_> {
         let (server, feed, timeline) = (self.cast.server.clone(), self.cast.feed.clone(), self.timeline);
         tokio::select! {
             () = self.play(story) => {}
+            never = super::follow_pods(&server, timeline) => match never {},
             never = follow(&server, &feed, timeline) => match never {},
         }
     }
@@ -119,11 +120,16 @@ impl Player<'_> {
     async fn region_dies(&mut self) -> Result<()> {
         let (region, fleet) = (AMERICA[0], &self.cast.fleet);
         let probers = fleet.vantages.iter().filter(|v| fleet.regions[v.region.at()].name.to_string() == region);
-        let there: Vec<String> =
+        let mut there: Vec<String> =
             probers.map(|v| format!("prober {}", v.name)).chain([format!("backend {region}")]).collect();
+        there.extend(self.cast.cluster_processes(region));
         self.start_clock();
         self.mark_at(self.zero_ns, MarkKind::Fault { providers: vec![region.to_owned()] });
         self.kill(&there).await;
+        for cluster in self.clusters.extract_if(.., |cluster| cluster.region == region) {
+            let text = format!("{}: its control plane, nodes, gateways and agent are killed", cluster.name);
+            self.timeline.say_at(self.zero_ns, Icon::Fault, &text);
+        }
         self.props()?.database.as_mut().context("no database")?.1.members[0].kill(MACHINE).await;
         self.failing.push((Fault::Refused, region.to_owned()));
         self.timeline.say_at(

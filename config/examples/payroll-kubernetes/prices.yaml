@@ -1,0 +1,43 @@
+# Prices, all made up. Spot prices come from feeds: `xds-server --signals FILE`, docs/cost.md.
+apiVersion: tidegate/v1
+kind: Economics
+name: economics
+spec:
+  tariffs: 2026-12
+  carbonPrice: $100 # per tonne
+  carbonMethod: average-lifecycle
+---
+apiVersion: tidegate/v1
+kind: Pool
+name: aws/us-east-1
+spec: { listPrice: $0.36, spotShare: 80 %, spare: 10 %, power: 120 W, carbon: 380 g/kWh }
+---
+apiVersion: tidegate/v1
+kind: Pool
+name: azure/westeurope
+spec: { listPrice: $0.40, spotShare: 80 %, spare: 10 %, power: 120 W, carbon: 270 g/kWh }
+---
+apiVersion: tidegate/v1
+kind: Pool
+name: gcp/europe-west4
+spec: { listPrice: $0.40, spotShare: 80 %, spare: 10 %, power: 120 W, carbon: 270 g/kWh }
+---
+apiVersion: tidegate/v1
+kind: Pool
+name: gcp/europe-west1
+spec: { listPrice: $0.10, power: 120 W, carbon: 110 g/kWh } # Belgium
+---
+apiVersion: tidegate/v1
+kind: Workload
+name: payroll/eu
+spec: { perMachine: 5 rps, response: 4 KB, overlap: 8min }
+---
+apiVersion: tidegate/v1
+kind: Workload
+name: payroll/us
+spec: { perMachine: 5 rps, response: 4 KB, overlap: 10min }
+---
+apiVersion: tidegate/v1
+kind: Workload
+name: payroll/open
+spec: { perMachine: 10 rps, response: 8 KB, overlap: 10min }

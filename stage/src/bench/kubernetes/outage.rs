@@ -1,0 +1,179 @@
+//! The rows in which a provider dies. The provider serves from listed endpoints; only the receiver is a cluster.
+
+use super::setup::{Bench, DEPLOYMENTS, ReadyEndpoints, TIMEOUT, fleet, names, server_counts};
+use super::{COLD, OVERHEAD, SCALE_WRITES, WARM};
+use crate::bench::row;
+use crate::cast::Cast;
+use crate::clock::{ms_between, now_ns};
+use crate::kubernetes::{Cluster, Rates};
+use crate::pod_scenarios::{RECEIVER, SOURCE};
+use crate::process::until;
+use crate::shape::BenchRow;
+use anyhow::{Context, Result, ensure};
+use futures::{StreamExt, TryStreamExt};
+use k8s_openapi::api::apps::v1::Deployment;
+use kube::ResourceExt;
+use kube::runtime::{WatchStreamExt, watcher};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const PROVIDER: &str = "aws";
+const COLD_SETTINGS: &str = "scaledBy: tidegate";
+
+/// The times of one outage, in nanoseconds.
+struct Outage {
+    fault: u64,
+    verdict: u64,
+    done: u64,
+}
+
+impl Outage {
+    /// Kills the provider that has all traffic, waits for `goal`, and ends the cast.
+    async fn run(mut cast: Cast, goal: impl AsyncFnOnce(&Cast) -> Result<()>) -> Result<Self> {
+        all_traffic_on(&cast, SOURCE).await?;
+        // Probers need a few rounds before they have an opinion of every endpoint.
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        let (victims, fault) = (cast.at(PROVIDER), now_ns());
+        cast.kill(&victims).await;
+        goal(&cast).await?;
+        let done = now_ns();
+        let first_verdict = || async {
+            [PROVIDER, SOURCE].into_iter().filter_map(|subject| cast.feed.provider_down(subject, fault)).min()
+        };
+        let verdict = until("the verdict", Duration::from_secs(10), first_verdict).await?;
+        cast.close().await;
+        Ok(Self { fault, verdict, done })
+    }
+    fn since_fault_ms(&self) -> f64 {
+        ms_between(self.fault, self.done) as f64
+    }
+    fn since_verdict_ms(&self) -> f64 {
+        ms_between(self.verdict, self.done) as f64
+    }
+}
+
+/// Waits until every class goes wholly to `region` with nothing shed, and every proxy has acknowledged that.
+async fn all_traffic_on(cast: &Cast, region: &str) -> Result<()> {
+    until(&format!("all traffic is on {region}"), TIMEOUT, || async {
+        let (_, splits) = cast.server.splits().await.ok()?;
+        let complete = |split: &&crate::server_api::Split| {
+            split.group == "edge-de" && split.shed_bps == 0 && split.shares.keys().eq([region])
+        };
+        (splits.iter().filter(complete).count() == DEPLOYMENTS as usize).then_some(())
+    })
+    .await?;
+    cast.await_edges().await
+}
+
+/// Waits until traffic has moved. It must not have moved before `pods` were ready.
+async fn moved_onto(cast: &Cast, pods: u32) -> Result<()> {
+    all_traffic_on(cast, RECEIVER).await?;
+    let ready: u32 = cast.server.workloads().await?.iter().flat_map(|w| &w.clusters).map(|pool| pool.ready).sum();
+    ensure!(ready >= pods, "all traffic moved while only {ready} of {pods} pods were ready");
+    Ok(())
+}
+
+pub(super) async fn warm(bench: &Bench<'_>, cluster: &Cluster) -> Result<BenchRow> {
+    let pods = bench.size(12_000);
+    bench.note(&format!(
+        "{WARM}: from the kill until Envoy and an edge have acknowledged weights on {pods} standby pods"
+    ));
+    let shipped = fleet(&names(), pods, "gateway", "scaledBy: tidegate, standby: 100 %")?;
+    let mut samples = Vec::new();
+    for _ in 0..bench.runs {
+        let cast = bench.cast(&shipped, cluster, true).await?;
+        server_counts(&cast, pods).await?;
+        let ms = Outage::run(cast, async |cast| moved_onto(cast, pods).await).await?.since_fault_ms();
+        bench.note(&format!("  {ms} ms"));
+        samples.push(ms);
+    }
+    Ok(row(WARM.to_owned(), samples, "ms", None))
+}
+
+pub(super) async fn scale_writes(bench: &Bench<'_>) -> Result<BenchRow> {
+    let pods = bench.size(12_000);
+    bench.note(&format!("{SCALE_WRITES}: from the verdict until {DEPLOYMENTS} Deployments ask for {pods} pods"));
+    let mut samples = Vec::new();
+    for _ in 0..bench.runs {
+        let cluster = bench.cold_cluster(Rates::Default, pods).await?;
+        let cast = bench.cast(&fleet(&names(), pods, "gateway", COLD_SETTINGS)?, &cluster, true).await?;
+        ensure!(cluster.replicas().await?.0 == 0, "the receiver was scaled before the outage");
+        let ms = Outage::run(cast, async |_| replicas_written(&cluster, pods).await).await?.since_verdict_ms();
+        bench.note(&format!("  {ms} ms"));
+        samples.push(ms);
+    }
+    Ok(row(SCALE_WRITES.to_owned(), samples, "ms", None))
+}
+
+async fn replicas_written(cluster: &Cluster, pods: u32) -> Result<()> {
+    let mut changes = watcher(cluster.api::<Deployment>(), watcher::Config::default()).applied_objects().boxed();
+    let mut replicas = BTreeMap::new();
+    while replicas.values().sum::<i64>() < pods.into() {
+        let next = tokio::time::timeout(TIMEOUT, changes.try_next()).await;
+        let deployment = next.context("the replicas were not written")??.context("the watch ended")?;
+        replicas.insert(deployment.name_any(), deployment.spec.and_then(|spec| spec.replicas).unwrap_or(0).into());
+    }
+    Ok(())
+}
+
+async fn cold_outage(bench: &Bench<'_>, rates: Rates, pods: u32) -> Result<Outage> {
+    let cluster = bench.cold_cluster(rates, pods).await?;
+    let cast = bench.cast(&fleet(&names(), pods, "gateway", COLD_SETTINGS)?, &cluster, true).await?;
+    ensure!(cluster.replicas().await?.0 == 0, "the receiver was scaled before the outage");
+    Outage::run(cast, async |cast| moved_onto(cast, pods).await).await
+}
+
+pub(super) async fn cold(bench: &Bench<'_>) -> Result<BenchRow> {
+    let pods = bench.size(500);
+    bench.note(&format!(
+        "{COLD}: from the kill until {pods} new pods are ready and weighted, at Kubernetes' default rates"
+    ));
+    let mut samples = Vec::new();
+    for _ in 0..bench.runs {
+        let ms = cold_outage(bench, Rates::Default, pods).await?.since_fault_ms();
+        bench.note(&format!("  {ms} ms"));
+        samples.push(ms);
+    }
+    Ok(row(COLD.to_owned(), samples, "ms", None))
+}
+
+pub(super) async fn overhead(bench: &Bench<'_>) -> Result<BenchRow> {
+    let pods = bench.size(1_200);
+    bench.note(&format!(
+        "{OVERHEAD}: from the verdict until {pods} new pods are weighted, over the time from plain scale writes until they \
+         are ready in EndpointSlices. Rates are raised, each sample has a new control plane, and plain scaling runs \
+         without Tidegate or load beside it."
+    ));
+    let (mut ours, mut plain) = (Vec::new(), Vec::new());
+    for _ in 0..bench.runs {
+        let baseline = plain_scaling_ms(bench, pods).await?;
+        let ms = cold_outage(bench, Rates::Raised, pods).await?.since_verdict_ms();
+        bench.note(&format!("  {ms} ms over {baseline} ms"));
+        ours.push(ms);
+        plain.push(baseline);
+    }
+    let (ours, plain) = (median(ours), median(plain));
+    Ok(BenchRow {
+        peer: Some("plain scaling, in ms".to_owned()),
+        peer_value: Some(plain),
+        ratio: Some(ours / plain),
+        samples: bench.runs.into(),
+        ..row(OVERHEAD.to_owned(), vec![ours / plain], "x", None)
+    })
+}
+
+async fn plain_scaling_ms(bench: &Bench<'_>, pods: u32) -> Result<f64> {
+    let cluster = bench.cold_cluster(Rates::Raised, pods).await?;
+    let (mut ready, names) = (ReadyEndpoints::watch(&cluster).await?, names());
+    // A new control plane is busy for a moment. In the other half of the pair, the start of Tidegate covers this.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let begun = now_ns();
+    futures::future::try_join_all(names.iter().map(|name| cluster.scale(name, pods / DEPLOYMENTS))).await?;
+    ready.reach(pods).await?;
+    Ok(ms_between(begun, now_ns()) as f64)
+}
+
+fn median(mut samples: Vec<f64>) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    (samples[(samples.len() - 1) / 2] + samples[samples.len() / 2]) / 2.0
+}

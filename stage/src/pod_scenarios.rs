@@ -1,0 +1,66 @@
+//! Scenarios in which pods move between Kubernetes clusters.
+
+pub(crate) mod payroll;
+pub(crate) mod real_pods;
+
+use crate::fleet_dir::{self, Shipped};
+use anyhow::{Context, Result};
+use tidegate_domain::{Bps, Class, ClassMatch, Demand, MilliRps, Name, Permitted, PicoDollars};
+
+/// The region that traffic leaves in a fleet made by [`two_regions`], and the region that receives it.
+pub(crate) const SOURCE: &str = "aws/eu-central-1";
+pub(crate) const RECEIVER: &str = "gcp/europe-west4";
+
+/// A step that concerns clusters. Counts are read from Kubernetes, not from Tidegate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum PodStep {
+    /// Claims that, soon, a Deployment has a number of pods in this range and all of them are ready.
+    Has { cluster: &'static str, deployment: &'static str, pods: std::ops::RangeInclusive<usize> },
+    /// Claims that a Deployment has no pod and has not been changed since it was created with none.
+    NeverScaled { cluster: &'static str, deployment: &'static str },
+    /// Runs kubectl with these arguments on every running cluster, and prints the commands and their output.
+    Kubectl(&'static str),
+}
+
+/// The payroll example, cut down to [`SOURCE`] and the more expensive [`RECEIVER`], and with the given classes, which
+/// are permitted anywhere. Each class has `rps` of demand from the German client group. Only the source has endpoints.
+pub(crate) fn two_regions(classes: &[String], rps: u64) -> Result<Shipped> {
+    let mut shipped = fleet_dir::example()?;
+    let fleet = &mut shipped.fleet;
+    for region in &mut fleet.regions {
+        let name = region.name.to_string();
+        region.vantage_only = name != SOURCE && name != RECEIVER;
+        region.capacity = MilliRps(2_000 * rps * classes.len() as u64);
+        region.cost_per_million = PicoDollars::DOLLAR.part(if name == SOURCE { 30 } else { 60 }, 100);
+    }
+    fleet.endpoints.retain(|endpoint| fleet.regions[endpoint.region.at()].name.to_string() == SOURCE);
+    let group = fleet.groups.iter().position(|g| g.jurisdiction.as_str() == "DE").context("no client group in DE")?;
+    let template = fleet.classes[0].clone();
+    let class = |name: &String| {
+        Ok(Class {
+            name: Name::new(name)?,
+            permitted: Permitted::Anywhere,
+            matched_by: ClassMatch::Header { name: crate::backend::CLASS_HEADER.to_owned(), value: name.clone() },
+            demand: vec![Demand { group: group.into(), load: MilliRps(rps * 1_000) }],
+            provider_share_max: Bps::clamped(10_000),
+            ..template.clone()
+        })
+    };
+    fleet.classes = classes.iter().map(class).collect::<Result<_>>()?;
+    fleet.services[0].classes = (0..classes.len()).map(Into::into).collect();
+    Ok(shipped)
+}
+
+/// A Cluster document.
+pub(crate) fn cluster_document(name: &str, region: &str, reach: &str) -> String {
+    let spec = format!("{{ region: {region}, podsMax: 150000, reach: {reach} }}");
+    format!("---\napiVersion: tidegate/v1\nkind: Cluster\nname: {name}\nspec: {spec}\n")
+}
+
+/// A Placement document for a class whose Deployment and Service have its name.
+pub(crate) fn placement_document(class: &str, settings: &str) -> String {
+    let target = format!("{{ namespace: payroll, deployment: {class}, service: {class} }}");
+    format!(
+        "---\napiVersion: tidegate/v1\nkind: Placement\nname: payroll/{class}\nspec: {{ target: {target}, {settings} }}\n"
+    )
+}
