@@ -1,6 +1,7 @@
 //! Whole configurations: the example, many faults at once, the revision, the guard, the schema.
 
 mod economics;
+mod kubernetes;
 mod user_path;
 
 use super::*;

@@ -235,6 +235,19 @@ fn what_drains_is_counted_and_not_even_the_last_resort() {
     assert!(model::assignment(EU, &mixed.encode_to_vec()).unwrap_err().to_string().contains("has a health status"));
 }
 
+#[test]
+fn hosts_are_picked_by_their_weights() {
+    let mut weighted = of::assignment(EU, &[of::at("aws/a", "DE", 1, &[address(1), address(2)])], 0);
+    weighted.endpoints[0].lb_endpoints[1].load_balancing_weight.get_or_insert_default().value = 9;
+    let spec = Arc::new(model::cluster(EU, &of::cluster(EU, &["DE"]).encode_to_vec()).unwrap());
+    let read = model::assignment(EU, &weighted.encode_to_vec()).unwrap();
+    let cluster = Cluster::build(spec, &read, None, &Memory::default(), &Metrics::new().unwrap(), Default::default());
+    let light = || (0..10_000).filter(|_| cluster.pick(&Tried::default(), 0).unwrap().1.address.port() == 1).count();
+    assert!((700..1_300).contains(&light()), "ten standard deviations");
+    take_out(&cluster, |port| port == 2);
+    assert_eq!(light(), 10_000);
+}
+
 const COUNTRIES: [&str; 5] = ["DE", "NL", "BE", "US", ""];
 const REGIONS: [&str; 6] = ["aws/a", "aws/b", "azure/a", "azure/b", "gcp/a", "gcp/b"];
 

@@ -107,6 +107,33 @@ fn the_shipped_policy_follows_the_permitted_sets() {
 }
 
 #[test]
+fn denial_of_one_class_binds_all_that_share_its_pods() {
+    use tidegate_domain::{Cluster, DeploymentName, Placement, PodPool, Reach, Scaler, WorkloadRole};
+    let (mut fleet, zero) = (fleet(), Millis(0));
+    let (region, reach) = (1.into(), Reach::Pods);
+    let cluster = Cluster { name: name("nl"), region, pods_max: 1, start_rate: 1, reach, node_autoscaling: false };
+    fleet.kubernetes.clusters.push(cluster);
+    fleet.kubernetes.placements.push(Placement {
+        name: "payroll/eu".to_owned(),
+        classes: vec![ClassIx(0), ClassIx(1)],
+        deployment: DeploymentName { namespace: "pay".to_owned(), name: "api".to_owned() },
+        role: WorkloadRole::Worker { replicas: 1, safe_to_run_twice: false },
+        scaled_by: Scaler::Tidegate,
+        min_replicas: 0,
+        move_within: None,
+        start_time: zero,
+        ready_timeout: zero,
+        scale_down_after: zero,
+    });
+    fleet.kubernetes.pools.push(PodPool { placement: 0.into(), cluster: 0.into(), endpoint: Some(0.into()) });
+    let mask =
+        bundle(&rules(r#"decision := {"allow": input.class == "open", "reason": "audit"}"#)).mask(&fleet, None).mask;
+    assert!(!mask.allows(ClassIx(1), law("NL"), MoveKind::Safety));
+    assert_eq!(mask.reason(ClassIx(1), law("NL"), MoveKind::Safety), "shares its pods with payroll/eu: audit");
+    assert!(mask.allows(ClassIx(1), law("DE"), MoveKind::Safety));
+}
+
+#[test]
 fn answers_are_kept_by_question_and_not_logged_twice() {
     let (mut fleet, bundle) = (fleet(), bundle(SHIPPED));
     let first = bundle.mask(&fleet, None);

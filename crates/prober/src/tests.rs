@@ -4,5 +4,6 @@ mod erring;
 mod judging;
 mod lists;
 mod machine;
+mod sampling;
 mod user_path;
 mod world;

@@ -67,6 +67,9 @@ round_trips! {
     database: database, encode_database, decode_database;
     weighed_view: weighed_view, encode_view, decode_view;
     weighed_output: weighed_output, encode_cycle_output, decode_cycle_output;
+    kubernetes_fleet: kubernetes_fleet, encode_fleet, decode_fleet;
+    kubernetes_view: kubernetes_view, encode_view, decode_view;
+    kubernetes_output: kubernetes_output, encode_cycle_output, decode_cycle_output;
     kept_books: kept_books, encode_kept_books, decode_kept_books;
     named_intents: named, encode_named_intents, decode_named_intents;
 }
@@ -145,6 +148,9 @@ fn golden_bytes() {
         ("named", encode_named_intents(&draw().named())),
         ("weighed-view", encode_view(&draw().weighed_view())),
         ("weighed-output", encode_cycle_output(&draw().weighed_output())),
+        ("kubernetes-fleet", encode_fleet(&draw().kubernetes_fleet())),
+        ("kubernetes-view", encode_view(&draw().kubernetes_view())),
+        ("kubernetes-output", encode_cycle_output(&draw().kubernetes_output())),
         ("books", encode_kept_books(&draw().kept_books())),
         ("blob", chunk(b"blob").unwrap().blobs.remove(0).1),
     ]);

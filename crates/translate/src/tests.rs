@@ -6,6 +6,7 @@
 )]
 
 mod databases;
+mod discovered;
 mod draining;
 mod empty;
 mod encoded;

@@ -6,6 +6,8 @@
 mod desired;
 mod saved;
 mod service;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 pub(crate) use saved::{keep_saved, restore};

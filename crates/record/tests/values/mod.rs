@@ -1,6 +1,7 @@
 //! Arbitrary values of every record, drawn from a string of bytes: proptest shrinks the bytes.
 
 mod database;
+mod kubernetes;
 mod money;
 
 use std::collections::{BTreeMap, BTreeSet};

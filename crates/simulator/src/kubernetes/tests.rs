@@ -166,6 +166,45 @@ fn cheaper_region_gets_pods_before_traffic() {
     assert_eq!(world.rps(0, AZURE), 400);
 }
 
+/// Prices the class `eu`: an instance serves 10 rps, and costs $1 an hour at AWS and $2 elsewhere.
+fn priced(edit: (&str, &str)) -> Checked {
+    let document = |kind: &str, name: &str, spec: &str| {
+        format!("kind: {kind}\nname: {name}\nspec: {{ {spec} }}\n---\napiVersion: tidegate/v1\n")
+    };
+    let pools = [AWS, AZURE, GCP].map(|region| document("Pool", region, "listPrice: $5, spotShare: 100 %")).concat();
+    let economics = document("Economics", "economics", "") + &document("Workload", "shop/eu", "perMachine: 10 rps");
+    let mut world = settled(&[edit, ("kind: Rules", &format!("{pools}{economics}kind: Rules"))]);
+    [(AWS, 100), (AZURE, 200), (GCP, 200)].into_iter().for_each(|(region, cents)| world.quote(region, cents));
+    world.run(120);
+    Checked(world)
+}
+
+#[test]
+fn price_spike_moves_pods_and_then_traffic() {
+    let world = &mut priced((EU, EU)).0;
+    assert_eq!(world.replicas("eu"), [40, 0, 0, 0]);
+    world.quote(AWS, 400);
+    world.quote(AZURE, 100);
+    let moved = |w: &mut World| {
+        assert!(w.serves_everything());
+        w.replicas("eu") == [0, 40, 0, 0] && w.replicas("mailer") == [0, 6, 0, 0]
+    };
+    assert!(world.run_until(1_800, moved).is_some(), "{:?}", world.model().waits());
+    assert_eq!(world.rps(0, AZURE), 400);
+}
+
+#[test]
+fn standby_pods_are_booked_as_cost() {
+    let cents_in_six_minutes = |edit| {
+        let world = &mut priced(edit).0;
+        let before = world.model().economy.books.spent[0].running;
+        world.run(360);
+        (world.model().economy.books.spent[0].running - before).0 / PicoDollars::DOLLAR.part(1, 100).0
+    };
+    let extra = cents_in_six_minutes((EU, "scaledBy: tidegate\n  standby: 50 %")) - cents_in_six_minutes((EU, EU));
+    assert!((390..=410).contains(&extra), "20 pods at $2 for a tenth of an hour, not {extra} cents");
+}
+
 #[test]
 fn move_is_abandoned_when_no_pod_becomes_ready() {
     world!(world, &[]);

@@ -112,6 +112,16 @@ impl World {
         }
     }
 
+    /// Reports a region's spot price, which stays fresh for a day.
+    #[cfg(test)]
+    pub(super) fn quote(&mut self, region: &str, cents: u64) {
+        use tidegate_domain::{Fact, PicoDollars, Reading, RegionName, Signal};
+        let fact = Fact::Region(RegionName::new(region).unwrap(), Signal::Spot(PicoDollars::DOLLAR.part(cents, 100)));
+        let at = self.model().cycled_at;
+        let reading = Reading { fact, at, available_at: at, fresh_until: at + Millis(86_400_000) };
+        self.feed(vec![Input::Readings(vec![reading.arrive(at).unwrap()])]);
+    }
+
     pub(super) fn drain(&mut self, place: &str) -> Result<Answer, Denial> {
         self.request(Ask::Drain {
             place: place.to_owned(),

@@ -1,0 +1,140 @@
+//! Clusters and placements, added to the example.
+
+use crate::{Loaded, compare, example_payroll, load_documents};
+use tidegate_domain::{Fleet, WorkloadRole};
+
+const DOCUMENTS: &str = "\
+apiVersion: tidegate/v1
+kind: Cluster
+name: nl
+spec: { region: gcp/europe-west4, podsMax: 100 }
+---
+apiVersion: tidegate/v1
+kind: Cluster
+name: be
+spec: { region: gcp/europe-west1, podsMax: 90 }
+---
+apiVersion: tidegate/v1
+kind: Placement
+name: payroll/eu
+spec: { target: { namespace: pay, deployment: eu, service: api }, perPod: 10 rps, scaledBy: tidegate }
+---
+apiVersion: tidegate/v1
+kind: Placement
+name: payroll/open
+spec: { target: { namespace: pay, deployment: open, service: api }, perPod: 10 rps, scaledBy: tidegate }
+---
+apiVersion: tidegate/v1
+kind: Placement
+name: mailer
+spec: { class: payroll/eu, target: { namespace: pay, deployment: mailer }, replicas: 6 }
+";
+
+/// Each edit replaces the first occurrence.
+fn load(edits: &[(&str, &str)]) -> Result<Loaded, String> {
+    let text = edits.iter().fold(DOCUMENTS.to_owned(), |text, (from, to)| {
+        assert!(text.contains(from), "no `{from}`");
+        text.replacen(from, to, 1)
+    });
+    let mut files = example_payroll();
+    files.push(("clusters.yaml".to_owned(), text));
+    load_documents(files).map_err(|faults| faults.to_string())
+}
+
+/// The pools that may get traffic.
+fn serving(fleet: &Fleet) -> Vec<String> {
+    fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()).map(|(index, _)| fleet.pool_name(index)).collect()
+}
+
+#[test]
+fn forbidden_cluster_is_watched_but_has_no_endpoint() {
+    let fleet = load(&[]).unwrap().fleet;
+    assert_eq!(serving(&fleet), ["payroll/eu in nl", "payroll/open in nl", "payroll/open in be"]);
+    assert!(fleet.pools().any(|(index, _)| fleet.pool_name(index) == "payroll/eu in be"));
+}
+
+#[test]
+fn listing_a_forbidden_cluster_warns_and_does_not_permit_it() {
+    let loaded = load(&[("perPod", "clusters: [nl, be], perPod")]).unwrap();
+    assert!(loaded.warnings[0].to_string().contains("forbids the country of cluster `be`"), "{:?}", loaded.warnings);
+    assert!(!serving(&loaded.fleet).contains(&"payroll/eu in be".to_owned()));
+}
+
+#[test]
+fn classes_share_a_deployment_only_inside_all_their_permitted_sets() {
+    let error = load(&[("deployment: open", "deployment: eu")]).unwrap_err();
+    assert!(error.contains("may run in `be` (BE), which payroll/eu forbids"), "{error}");
+    let fleet = load(&[("deployment: open, service: api }", "deployment: eu, service: api }, clusters: [nl]")]);
+    let fleet = fleet.unwrap().fleet;
+    assert_eq!(serving(&fleet), ["payroll/eu in nl"]);
+    assert_eq!(fleet.kubernetes.placements[0].classes.len(), 2);
+}
+
+#[test]
+fn same_deployment_name_in_other_clusters_is_another_workload() {
+    let fleet = load(&[("deployment: open, service: api }", "deployment: eu, service: api }, clusters: [be]")]);
+    assert_eq!(serving(&fleet.unwrap().fleet), ["payroll/eu in nl", "payroll/open in be"]);
+}
+
+#[test]
+fn port_is_a_name_or_a_number() {
+    for (written, read) in [("80", "80"), ("\"80\"", "80"), ("http", "http")] {
+        let fleet = load(&[("service: api", &format!("service: api, port: {written}"))]).unwrap().fleet;
+        let mut roles = fleet.kubernetes.placements.iter().map(|placement| &placement.role);
+        assert!(roles.any(|role| matches!(role, WorkloadRole::Server { service, .. } if service.port == read)));
+    }
+}
+
+#[test]
+fn bad_input_names_the_key_and_the_cause() {
+    for (from, to, expected) in [
+        ("podsMax: 100", "podsMax: 0", "spec.podsMax: is out of range"),
+        ("gcp/europe-west4", "gcp/nowhere", "spec.region: there is no Region `gcp/nowhere`"),
+        ("gcp/europe-west4", "outside/frankfurt", "spec.region: this region holds probers only"),
+        ("100", "100, reach: pods, gateway: { namespace: a, service: b }", "`reach: pods` uses no gateway"),
+        ("name: payroll/eu", "name: payroll/ue", "there is no class `payroll/ue`"),
+        ("deployment: eu", "deployment: EU", "spec.target.deployment: `EU` is not a Kubernetes name"),
+        ("deployment: eu", "deployment: ../eu", "`../eu` is not a Kubernetes name"),
+        (", service: api", "", "spec.target.service: missing"),
+        ("service: api", "service: api, port: 70000", "spec.target.port: `70000` is not a port"),
+        ("perPod: 10 rps", "perPod: 0 rps", "spec.perPod: missing or zero"),
+        ("perPod", "clusters: [lu], perPod", "there is no Cluster `lu`"),
+        ("perPod", "minReplicas: 101, perPod", "is more than `podsMax` of cluster `nl`"),
+        ("perPod", "replicas: 3, perPod", "spec.replicas: applies to workers only"),
+        ("perPod", "readyTimeout: 0s, perPod", "spec.readyTimeout"),
+        ("replicas: 6", "replicas: 6, standby: 50 %", "spec.standby: does not apply to a worker"),
+        ("replicas: 6", "replicas: 6, scaledBy: hpa", "spec.scaledBy: an autoscaler would run more"),
+        ("class: payroll/eu, ", "", "a worker needs a class"),
+        ("deployment: mailer", "deployment: eu", "only classes of one service can share pods"),
+    ] {
+        let error = load(&[(from, to)]).map(drop).expect_err(to);
+        assert!(error.contains(expected) && error.contains("clusters.yaml:"), "{to}: {error}");
+    }
+}
+
+#[test]
+fn every_key_changes_the_revision() {
+    let before = load(&[]).unwrap().fleet;
+    for (from, to) in [
+        ("podsMax: 100", "podsMax: 101"),
+        ("100", "100, startRate: 50/s"),
+        ("100", "100, reach: pods"),
+        ("100", "100, nodeAutoscaling: true"),
+        ("100", "100, gateway: { namespace: a, service: b }"),
+        ("namespace: pay", "namespace: other"),
+        ("service: api", "service: web"),
+        ("service: api", "service: api, port: 80"),
+        ("10 rps", "10.5 rps"),
+        ("scaledBy: tidegate", "scaledBy: keda"),
+        ("perPod", "minReplicas: 1, perPod"),
+        ("perPod", "standby: 1 %, perPod"),
+        ("perPod", "moveWithin: 1min, perPod"),
+        ("perPod", "startTime: 1s, perPod"),
+        ("perPod", "readyTimeout: 1min, perPod"),
+        ("perPod", "scaleDownAfter: 1s, perPod"),
+        ("replicas: 6", "replicas: 7"),
+        ("replicas: 6", "replicas: 6, safeToRunTwice: true"),
+    ] {
+        assert!(!compare(&before, &load(&[(from, to)]).unwrap().fleet).same, "{to}");
+    }
+}

@@ -1,0 +1,101 @@
+//! Values of the records with their Kubernetes parts filled in.
+
+use super::Draw;
+use tidegate_domain::*;
+
+impl Draw {
+    fn service_port(&mut self) -> ServicePort {
+        ServicePort { namespace: self.text(), name: self.text(), port: self.text() }
+    }
+    fn problem(&mut self) -> PoolProblem {
+        PoolProblem { kind: ProblemKind::ALL[usize::from(self.below(12))], message: self.text() }
+    }
+    fn placement(&mut self) -> Placement {
+        Placement {
+            name: self.text(),
+            classes: self.list(Draw::class),
+            deployment: DeploymentName { namespace: self.text(), name: self.text() },
+            role: match self.bit() {
+                true => WorkloadRole::Worker { replicas: self.u32(), safe_to_run_twice: self.bit() },
+                false => WorkloadRole::Server {
+                    service: self.service_port(),
+                    per_pod: MilliRps(self.u64()),
+                    standby: self.bps(),
+                },
+            },
+            scaled_by: Scaler::ALL[usize::from(self.below(4))],
+            min_replicas: self.u32(),
+            move_within: self.some(Draw::millis),
+            start_time: self.millis(),
+            ready_timeout: self.millis(),
+            scale_down_after: self.millis(),
+        }
+    }
+    fn observation(&mut self) -> PoolObservation {
+        PoolObservation {
+            fresh: self.bit(),
+            replicas: self.u32(),
+            ready: self.u32(),
+            running: self.u32(),
+            has_address: self.bit(),
+            node_headroom: self.some(Draw::u32),
+            replicas_max: self.some(Draw::u32),
+            disruptions_allowed: self.some(Draw::u32),
+            autoscaler_min: self.some(Draw::u32),
+            has_volume_claims: self.bit(),
+            problems: vec![self.problem()],
+        }
+    }
+
+    pub(crate) fn kubernetes_fleet(&mut self) -> Fleet {
+        let cluster = Cluster {
+            name: self.name(),
+            region: self.region(),
+            pods_max: self.u32(),
+            start_rate: self.u32(),
+            reach: if self.bit() { Reach::Pods } else { Reach::Gateway(self.some(Draw::service_port)) },
+            node_autoscaling: self.bit(),
+        };
+        let pool = PodPool {
+            placement: PlacementIx(self.u32()),
+            cluster: ClusterIx(self.u16()),
+            endpoint: self.some(Draw::endpoint),
+        };
+        let placements = vec![self.placement(), self.placement()];
+        Fleet { kubernetes: Kubernetes { clusters: vec![cluster], placements, pools: vec![pool] }, ..Fleet::default() }
+    }
+    pub(crate) fn kubernetes_view(&mut self) -> View {
+        let pods = PodView {
+            clusters: vec![ClusterObservation { age: self.millis(), api_error: self.text() }],
+            pools: vec![self.observation()],
+            plan_acknowledged: self.bit(),
+            measured_groups: self.list(Draw::group),
+            silent_groups: self.list(Draw::group),
+            receiving: self.list(|d| (d.class(), d.region())),
+            in_flight: self.list(|d| (d.class(), d.region())),
+            prices: self.list(|d| (d.region(), d.money())),
+        };
+        View { pods, ..View::default() }
+    }
+    pub(crate) fn kubernetes_output(&mut self) -> CycleOutput {
+        let plan = Plan { replicas: vec![Replicas { pool: PoolIx(self.u32()), count: self.u32() }], ..Plan::default() };
+        let pool = PoolState {
+            idle: self.bit(),
+            changed: self.some(Draw::mono),
+            surplus_since: self.some(Draw::mono),
+            progress: self.some(|d| (d.mono(), d.u32())),
+            stalled: self.some(|d| (d.mono(), d.u32())),
+        };
+        let status = PoolStatus::ALL[usize::from(self.below(15))];
+        let report = Report {
+            pools: vec![PoolReport { serving: self.u32(), incoming: self.u32(), standby: self.u32(), status }],
+            alarms: vec![
+                Alarm::ClusterUnreachable { cluster: ClusterIx(self.u16()), api_error: self.text() },
+                Alarm::Workload { pool: PoolIx(self.u32()), problem: self.problem() },
+            ],
+            ..Report::default()
+        };
+        let state = State { plan: Some(plan), pools: vec![pool], ..State::default() };
+        CycleOutput { state, verdicts: Vec::new(), report, wake: None }
+    }
+}

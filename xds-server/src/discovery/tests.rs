@@ -1,0 +1,81 @@
+//! The index, fed with reports.
+
+use super::*;
+use std::net::SocketAddr;
+use tidegate_proto::v1::WorkloadProblem;
+
+fn cluster() -> Name {
+    Name::new("one").unwrap()
+}
+
+/// An index in which the cluster's newest stream has the number 2.
+fn connected() -> Discovery {
+    let discovery = Discovery::default();
+    discovery.agents.insert(cluster(), Agent { stream: 2, connected: true, ..Agent::default() });
+    discovery
+}
+
+fn workload(name: &str, addresses: &[&str]) -> WorkloadReport {
+    WorkloadReport {
+        namespace: "shop".to_owned(),
+        deployment: name.to_owned(),
+        ready: addresses.len() as u32,
+        addresses_reset: true,
+        added: addresses.iter().map(|address| wire::encode_address(&address.parse().unwrap())).collect(),
+        ..WorkloadReport::default()
+    }
+}
+
+fn report(workloads: Vec<WorkloadReport>) -> ClusterReport {
+    ClusterReport { workloads, ..ClusterReport::default() }
+}
+
+fn published(discovery: &Discovery) -> Vec<String> {
+    let all = |pool: &Pool| pool.addresses.published().all.iter().map(SocketAddr::to_string).collect::<Vec<_>>();
+    discovery.pools.iter().flat_map(|pool| all(&pool)).collect()
+}
+
+#[test]
+fn addresses_of_both_families_are_published() {
+    let (discovery, addresses) = (connected(), ["10.0.0.1:80", "[2001:db8::1]:8080"]);
+    let update = discovery.apply(&cluster(), 2, report(vec![workload("api", &addresses)])).unwrap();
+    assert!(update.pools[0].1.has_address && discovery.is_dirty());
+    assert_eq!(published(&discovery), addresses);
+}
+
+#[test]
+fn malformed_report_is_not_half_applied() {
+    let discovery = connected();
+    for address in [vec![], vec![1, 2, 3], vec![10, 0, 0, 1, 0, 0]] {
+        let bad = WorkloadReport { added: vec![address], ..workload("web", &[]) };
+        let error = discovery.apply(&cluster(), 2, report(vec![workload("api", &["10.0.0.1:80"]), bad])).unwrap_err();
+        assert!(error.to_string().starts_with("an address of shop/web is malformed"), "{error}");
+    }
+    assert!(discovery.pools.is_empty());
+}
+
+#[test]
+fn replaced_stream_neither_writes_nor_disconnects_its_successor() {
+    let discovery = connected();
+    let result = discovery.apply(&cluster(), 1, report(vec![workload("api", &["10.0.0.1:80"])]));
+    assert_eq!(result.unwrap_err(), ReportError::Replaced);
+    discovery.close(&cluster(), 1);
+    assert!(discovery.agent(&cluster()).connected && discovery.pools.is_empty());
+}
+
+#[test]
+fn saved_addresses_never_replace_reported_ones() {
+    let discovery = connected();
+    let saved = || wire::workload(workload("api", &["10.0.0.9:80"])).unwrap();
+    assert!(discovery.set(&cluster(), saved(), false).is_some_and(|(_, observed)| !observed.fresh));
+    discovery.apply(&cluster(), 2, report(vec![workload("api", &["10.0.0.1:80"])])).unwrap();
+    assert_eq!(discovery.set(&cluster(), saved(), false), None);
+    assert_eq!(published(&discovery), ["10.0.0.1:80"]);
+}
+
+#[test]
+fn text_from_a_cluster_loses_its_control_characters() {
+    let problems = vec![WorkloadProblem { message: "a\x1b[2J\nb".to_owned(), ..WorkloadProblem::default() }];
+    let update = connected().apply(&cluster(), 2, report(vec![WorkloadReport { problems, ..workload("api", &[]) }]));
+    assert_eq!(update.unwrap().pools[0].1.problems[0].message, "a [2J b");
+}
