@@ -71,11 +71,16 @@ impl Cluster {
     /// Creates a namespace with the shipped Role and these objects.
     pub(crate) async fn namespace(&self, name: &'static str, objects: &[Value]) -> Result<Namespace<'_>> {
         let namespace = self.existing(name);
-        let role = std::fs::read_to_string(format!("{MANIFESTS}/workload-role.yaml"))?;
-        let head = format!("apiVersion: v1\nkind: Namespace\nmetadata: {{name: {name}}}");
-        let documents: Vec<String> = [head, role].into_iter().chain(objects.iter().map(Value::to_string)).collect();
+        let documents: Vec<String> =
+            [with_role(name)?].into_iter().chain(objects.iter().map(Value::to_string)).collect();
         namespace.kubectl_with_input("create --validate=false -f -", &documents.join("\n---\n")).await?;
         Ok(namespace)
+    }
+
+    /// Creates empty namespaces with the shipped Role.
+    pub(crate) async fn namespaces(&self, names: impl Iterator<Item = &'static str>) -> Result<()> {
+        let documents = names.map(with_role).collect::<Result<Vec<_>>>()?.join("\n---\n");
+        self.plane.kubectl_with_input(&["create", "--validate=false", "-f", "-"], &documents).await.map(drop)
     }
 
     /// Starts an agent and its only server.
@@ -94,6 +99,12 @@ impl Cluster {
         let child = command.spawn()?;
         Ok(Agent { child, metrics, log })
     }
+}
+
+fn with_role(namespace: &str) -> Result<String> {
+    let role = std::fs::read_to_string(format!("{MANIFESTS}/workload-role.yaml"))?;
+    let role = role.replace("metadata:\n", &format!("metadata:\n  namespace: {namespace}\n"));
+    Ok(format!("apiVersion: v1\nkind: Namespace\nmetadata: {{name: {namespace}}}\n---\n{role}"))
 }
 
 pub(crate) struct Namespace<'a> {

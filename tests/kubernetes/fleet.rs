@@ -76,6 +76,12 @@ impl Options<'_> {
 
 impl Fleet {
     async fn start(clusters: [&Cluster; 2], options: Options<'_>) -> Result<Self> {
+        // First, because an agent is slow to retry a list that was denied.
+        let specs = || options.workloads.iter();
+        futures::try_join!(
+            clusters[A].namespaces(specs().map(|spec| spec.name)),
+            clusters[B].namespaces(specs().filter(|spec| spec.namespace_in_b).map(|spec| spec.name)),
+        )?;
         let mut stand = Stand::edited(options.tls, options.etcd.clone(), |dir, at| options.configure(dir, at)).await?;
         if options.etcd.is_some() {
             stand.add_server(2)?;

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use tidegate_stage::kubernetes::FakeNodes;
 
-const ABSENT: Spec = Spec::named("undeployed");
+const ABSENT: Spec = Spec { namespace_in_b: false, ..Spec::named("undeployed") };
 const READ_ONLY: Spec = Spec::named("read-only");
 const QUOTA: Spec = Spec { permitted: "DE", ..Spec::named("capped") };
 const PENDING: Spec = Spec::named("pending");
@@ -42,9 +42,9 @@ pub(super) async fn missing_patch_permission_shows_before_any_write(
 ) -> Result<()> {
     let workload = fleet.workload(READ_ONLY);
     let role = std::fs::read_to_string(format!("{MANIFESTS}/workload-role.yaml"))?;
-    let ns = clusters[B].namespace(READ_ONLY.name, &[service("api")]).await?;
+    let ns = clusters[B].existing(READ_ONLY.name);
     ns.kubectl_with_input("apply -f -", &role.replace(", patch]", "]")).await?;
-    workload.add_gateway(clusters[B]).await?;
+    workload.deploy_with(clusters[B], &[]).await?;
     workload.serve(clusters).await?;
     ns.create(&[deployment("api", 0)]).await?;
     let texts = ["may not patch deployments.apps in namespace read-only", "Role"];

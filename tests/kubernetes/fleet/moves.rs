@@ -64,9 +64,9 @@ pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Clus
         return left_out("fake pods answer HTTP only as root");
     }
     let (spec, objects) = (Spec::named("direct"), [deployment("api", 0), service("api")]);
-    let ns = clusters[A].namespace(spec.name, &objects).await?;
     let fleet = Fleet::start(clusters, Options { reach_pods: true, workloads: &[spec], ..Options::default() }).await?;
-    let workload = fleet.workload(spec);
+    let (workload, ns) = (fleet.workload(spec), clusters[A].existing(spec.name));
+    ns.create(&objects).await?;
     workload.until_served_by(A).await?;
     let last = eventually(async || {
         let last = fleet.journal("last=1").await?.pop().context("an empty journal")?.sequence;
@@ -93,7 +93,7 @@ pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Clus
     ensure!(entries.is_empty(), "{entries:#?}");
     ensure!((&after.fleet, after.generation) == (&before.fleet, before.generation), "{before:?} became {after:?}");
 
-    clusters[B].namespace(spec.name, &objects).await?;
+    clusters[B].existing(spec.name).create(&objects).await?;
     let load = workload.load();
     workload.drain().await?;
     workload.until_moved_to(B).await?;

@@ -32,17 +32,27 @@ pub(super) struct Spec {
     /// `providerShareMax`, in percent.
     pub(super) share_max: u8,
     pub(super) unhealthy_after: u8,
+    /// The namespace and its Role exist in `b` from the start, as they do in `a`.
+    pub(super) namespace_in_b: bool,
     /// One more line of the Placement's `spec`, and any further documents.
     pub(super) extra: &'static str,
 }
 
 impl Spec {
     pub(super) const fn named(name: &'static str) -> Self {
-        Self { name, permitted: "DE, NL", priority: 0, share_max: 100, unhealthy_after: TOLERANT, extra: "" }
+        Self {
+            name,
+            permitted: "DE, NL",
+            priority: 0,
+            share_max: 100,
+            unhealthy_after: TOLERANT,
+            namespace_in_b: true,
+            extra: "",
+        }
     }
 
     pub(super) fn write(self, dir: &Path, listener: SocketAddr) -> Result<()> {
-        let (Self { name, permitted, priority, share_max, unhealthy_after, extra }, ip, port) =
+        let (Self { name, permitted, priority, share_max, unhealthy_after, extra, .. }, ip, port) =
             (self, listener.ip(), listener.port());
         let text = format!(
             "\
@@ -113,9 +123,9 @@ pub(super) struct Workload<'a> {
 }
 
 impl Workload<'_> {
-    /// Creates the namespace with the shipped Role, the Service, these objects and a gateway.
+    /// Creates the Service, these objects and a gateway.
     pub(super) async fn deploy_with(self, cluster: &Cluster, objects: &[Value]) -> Result<Rc<FakeGateway>> {
-        cluster.namespace(self.spec.name, &[objects, &[service("api")]].concat()).await?;
+        cluster.existing(self.spec.name).create(&[objects, &[service("api")]].concat()).await?;
         self.add_gateway(cluster).await
     }
 
@@ -139,7 +149,8 @@ impl Workload<'_> {
         let mut service = service("api");
         service["spec"]["type"] = json!("LoadBalancer");
         service["spec"]["ports"][0]["port"] = json!(gateway.address.port());
-        let ns = clusters[A].namespace(self.spec.name, &[deployment("api", 0), service]).await?;
+        let ns = clusters[A].existing(self.spec.name);
+        ns.create(&[deployment("api", 0), service]).await?;
         let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": gateway.address.ip()}]}}});
         ns.patch("service/api --subresource=status", &status).await?;
         self.until_served_by(A).await
