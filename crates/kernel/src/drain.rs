@@ -8,8 +8,8 @@ use crate::health::Judgement;
 use crate::place::{Case, Ground, Question, Stand};
 use std::fmt;
 use tidegate_domain::{
-    ClassIx, ClassSplit, Drain, Fleet, GroupIx, Health, Mask, Millis, Mono, Move, MoveKind, Plan, Reason, RegionIx,
-    Report, Scope, State, View,
+    ClassIx, ClassSplit, Drain, Fleet, GroupIx, Mask, Millis, Mono, Move, MoveKind, Plan, Reason, RegionIx, Report,
+    Scope, State, View,
 };
 
 /// One step of a drain.
@@ -133,13 +133,7 @@ pub fn drain_check(
     let mut state = state.clone();
     let Some(first) = state.plan.clone() else { return Err(DrainRefusal::NoPlan) };
     // Pods are started for a drain, so their present number does not refuse it.
-    let (mut judged, assume) = (Judgement::remembered(&state), Assume::PodsStarted);
-    // An idle pool is not probed. Left unknown, it would take the first step and no other.
-    for index in judged.idle_endpoints(fleet) {
-        if let Some(endpoint) = judged.endpoints.get_mut(index).filter(|e| e.health == Health::Unknown) {
-            endpoint.health = Health::Healthy;
-        }
-    }
+    let (judged, assume) = (Judgement::remembered(&state), Assume::PodsStarted);
     leaves_enough(&Ground::lay(Question { fleet, mask, state: &state, view: &view, judged: &judged, now, assume }))?;
     let inside = |s: &ClassSplit, r: RegionIx| covers(fleet, drain, s.class, r);
     let mut steps: Vec<DrainStep> = Vec::new();
