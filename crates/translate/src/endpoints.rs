@@ -1,6 +1,7 @@
 //! Assignments: where a class's requests of one client group go.
 //!
-//! Owns the layout: priority 0 holds the plan's weights, one locality per region, weight in basis points; the spill
+//! Owns the layout: priority 0 holds the plan's weights, one locality per region, weight in basis points (times a common
+//! factor while load is shed); the spill
 //! rings follow as priorities 1 and up, each weighted by what its regions can safely carry. Refuses a region outside
 //! the class's permitted set even if the plan should name one (the linter's rule, held once more where bytes leave).
 //!
@@ -157,7 +158,11 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &Places) -> 
     let mut hosts: BTreeMap<RegionIx, Vec<LbEndpoint>> = hosts.filter(|(_, hosts)| !hosts.is_empty()).collect();
     let mut seen = BTreeSet::new();
     let mut priorities: Vec<Vec<(RegionIx, u32)>> = Vec::new();
-    let first: Vec<(RegionIx, u32)> = split.weights.iter().map(|w| (w.region, u32::from(w.share.get()))).collect();
+    // Envoy hands `drop_overloads` to its workers only with a change of hosts or weights, and would go on dropping the
+    // old share. So the weights are multiplied by a factor that follows the shed share; their ratios stay.
+    let factor = if let Serving::Routed { shed } = split.serving { 1 + u32::from(shed.get()) } else { 1 };
+    let first: Vec<(RegionIx, u32)> =
+        split.weights.iter().map(|w| (w.region, u32::from(w.share.get()) * factor)).collect();
     let rings = split.spill.iter().map(|ring| ring_weights(fleet, ring));
     for ring in std::iter::once(first).chain(rings) {
         let mut kept: Vec<(RegionIx, u32)> = ring

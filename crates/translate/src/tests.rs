@@ -259,6 +259,9 @@ fn shed_goes_into_the_assignment_alone() {
     assert_eq!(read_assignment(&got.endpoints[0].1).last().map(String::as_str), Some("drop shed 1250"));
     assert_eq!((&got.clusters, &got.listeners, &got.routes), (&before.clusters, &before.listeners, &before.routes));
     assert_eq!(got.endpoints[1], before.endpoints[1]);
+    // Envoy ignores a new shed share unless a weight changes with it.
+    let weight = |of: &ClusterLoadAssignment| of.endpoints[0].load_balancing_weight.map_or(0, |w| w.value);
+    assert_eq!(weight(&got.endpoints[0].1), weight(&before.endpoints[0].1) * 1251);
 }
 
 #[test]
@@ -517,7 +520,8 @@ proptest! {
                     let listed = seen.contains(&region.name.to_string());
                     prop_assert_eq!(listed, has && permitted.holds(region.jurisdiction), "{} in {}", &region.name, name);
                 }
-                if whole && !split.weights.is_empty() { prop_assert_eq!(first_sum, 10_000) }
+                let shed = if let Serving::Routed { shed } = split.serving { u32::from(shed.get()) } else { 0 };
+                if whole && !split.weights.is_empty() { prop_assert_eq!(first_sum, 10_000 * (1 + shed)) }
             }
         }
     }
