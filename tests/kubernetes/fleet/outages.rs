@@ -45,9 +45,9 @@ pub(crate) async fn restarted_server_keeps_the_addresses_of_an_absent_agent(clus
 
 /// Two workloads need four pods each, and the surviving cluster holds five.
 pub(crate) async fn outage_sheds_by_priority(clusters: [&Cluster; 2]) -> Result<()> {
-    // Pods are not preempted, so the urgent workload gets them only if its verdict is not the later one.
-    let batch = Spec { priority: 2, unhealthy_after: 8, ..Spec::named("batch") };
-    let specs = [batch, Spec { unhealthy_after: 4, ..Spec::named("urgent") }];
+    // The less important workload is found dead at the same time, or a moment earlier.
+    let specs = [Spec { priority: 2, ..Spec::named("batch") }, Spec::named("urgent")];
+    let specs = specs.map(|spec| Spec { unhealthy_after: 4, ..spec });
     let mut fleet =
         Fleet::start(clusters, Options { pods_max_b: Some(PODS + 1), workloads: &specs, ..Options::default() }).await?;
     let [batch, urgent] = specs.map(|spec| fleet.workload(spec));
