@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::Fleet;
+use tidegate_domain::{Fleet, Reach};
 use tokio::io::AsyncWriteExt;
 
 /// Loss and jitter are the same for the same packets.
@@ -294,7 +294,7 @@ impl Cast {
                 _ => self.start(&programs::edge(&self.paths, &self.topology, &proxy)?)?,
             }
             let what = format!("{} on {}", proxy.name, proxy.address);
-            if let Err(e) = accepts(&what, proxy.address, Duration::from_secs(20)).await {
+            if let Err(e) = accepts(&what, proxy.address, Duration::from_secs(60)).await {
                 anyhow::bail!("{e}\n{}", self.last_words(&proxy.name));
             }
         }
@@ -383,6 +383,10 @@ impl Cast {
 
     /// Reads each proxy's own count of tries five times a second.
     fn watch_tries(&mut self) -> anyhow::Result<()> {
+        // Tries at pod addresses cannot be attributed to a provider, and listing thousands of hosts would stall Envoy.
+        if self.fleet.kubernetes.clusters.iter().any(|cluster| cluster.reach == Reach::Pods) {
+            return Ok(());
+        }
         let lines = Arc::new(Lines::append(&self.options.runs.join("proxies.jsonl"))?);
         let http = reqwest::Client::builder().timeout(Duration::from_millis(800)).no_proxy().build()?;
         for proxy in self.proxies() {

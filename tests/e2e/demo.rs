@@ -33,7 +33,7 @@ async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Resu
     ensure!(row["name"] == "payroll-kubernetes" && row["skipped"].is_null(), "{row:#}");
     ensure!(row["forbidden_requests"] == 0 && row["double_posts"] == 0, "{row:#}");
     ensure!(row["money"]["belgium_others"] == 0 && row["money"]["moves"] == 1, "{row:#}");
-    ensure!(row["database"]["lost_rows"] == 0, "{row:#}");
+    ensure!(row["lost_rows"] == 0, "{row:#}");
     Ok(())
 }
 
