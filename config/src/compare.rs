@@ -28,6 +28,8 @@ pub struct Change {
     pub removed_endpoints: Vec<String>,
     /// Endpoints with an address that the old fleet did not serve from.
     pub added_endpoints: Vec<String>,
+    /// `worker in cluster`: replicas there would keep running unobserved, beside their replacements.
+    pub abandoned_workers: Vec<String>,
     /// What may now be somewhere it could not be before, as sentences.
     pub widenings: Vec<String>,
     /// What may no longer be somewhere it could be before, as sentences.
@@ -96,6 +98,7 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
             requests((old, &old.services[known.at()]), (new, service), &mut change);
         }
     }
+    change.abandoned_workers = abandoned_workers(old, new);
     laws(old, new, &mut change);
     all_keys(old, new, &mut change);
     if !change.same
@@ -239,7 +242,7 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
     }
 }
 
-/// Refuses a reload that drops a class or more than 25 % of the endpoints, unless `yes_remove`.
+/// Refuses a reload that drops a class, a cluster of a worker, or more than 25 % of the endpoints, unless `yes_remove`.
 ///
 /// # Errors
 /// Every reason to refuse. Nothing was changed; a person repeats it with `--yes-remove`.
@@ -252,12 +255,25 @@ pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Fault>> {
     for class in &change.dropped_classes {
         refuse(class, "the reload drops this residency class".to_owned());
     }
+    for worker in &change.abandoned_workers {
+        refuse(worker, "replicas there would keep running unobserved: drain the cluster first".to_owned());
+    }
     let most = Bps::clamped(REMOVE_MAX_BPS);
     if change.removed_share() > most {
         let (gone, all) = (change.removed_endpoints.len(), change.endpoints_before);
         refuse("endpoints", format!("the reload removes {gone} of {all} endpoints, more than {most}"));
     }
     if faults.is_empty() || yes_remove { Ok(()) } else { Err(faults) }
+}
+
+fn abandoned_workers(old: &Fleet, new: &Fleet) -> Vec<String> {
+    let kept: BTreeSet<_> = new.pools().map(|(pool, _)| new.pool_key(pool)).collect();
+    let gone = old.pools().map(|(pool, _)| pool).filter(|pool| {
+        let worker = old.placement_of(*pool);
+        let ran = worker.per_pod().is_none() && old.permits(worker.classes[0], old.cluster_of(*pool).region);
+        ran && !kept.contains(&old.pool_key(*pool)) && new.kubernetes.placements.iter().any(|p| p.name == worker.name)
+    });
+    gone.map(|pool| old.pool_name(pool)).collect()
 }
 
 fn classes(fleet: &Fleet) -> BTreeMap<String, Permitted> {

@@ -1,6 +1,6 @@
 //! Clusters and placements, added to the example.
 
-use crate::{Loaded, compare, example_payroll, load_documents};
+use crate::{Loaded, compare, example_payroll, guard, load_documents};
 use tidegate_domain::{Fleet, WorkloadRole};
 
 const DOCUMENTS: &str = "\
@@ -49,7 +49,7 @@ fn serving(fleet: &Fleet) -> Vec<String> {
 #[test]
 fn forbidden_cluster_is_watched_but_has_no_endpoint() {
     let fleet = load(&[]).unwrap().fleet;
-    assert_eq!(serving(&fleet), ["payroll/eu in nl", "payroll/open in nl", "payroll/open in be"]);
+    assert_eq!(serving(&fleet), ["payroll/eu in nl", "payroll/open in be", "payroll/open in nl"]);
     assert!(fleet.pools().any(|(index, _)| fleet.pool_name(index) == "payroll/eu in be"));
 }
 
@@ -67,7 +67,7 @@ fn classes_share_a_deployment_only_inside_all_their_permitted_sets() {
     let fleet = load(&[("deployment: open, service: api }", "deployment: eu, service: api }, clusters: [nl]")]);
     let fleet = fleet.unwrap().fleet;
     assert_eq!(serving(&fleet), ["payroll/eu in nl"]);
-    assert_eq!(fleet.kubernetes.placements[0].classes.len(), 2);
+    assert!(fleet.kubernetes.placements.iter().any(|placement| placement.classes.len() == 2));
 }
 
 #[test]
@@ -110,6 +110,15 @@ fn bad_input_names_the_key_and_the_cause() {
         let error = load(&[(from, to)]).map(drop).expect_err(to);
         assert!(error.contains(expected) && error.contains("clusters.yaml:"), "{to}: {error}");
     }
+}
+
+#[test]
+fn taking_a_cluster_from_a_worker_needs_confirmation() {
+    let anywhere = ("class: payroll/eu", "class: payroll/open");
+    let (before, after) = (load(&[anywhere]), load(&[anywhere, ("replicas: 6", "replicas: 6, clusters: [be]")]));
+    let change = compare(&before.unwrap().fleet, &after.unwrap().fleet);
+    assert!(guard(&change, false).unwrap_err()[0].to_string().contains("mailer in nl"));
+    assert_eq!(guard(&change, true), Ok(()));
 }
 
 #[test]

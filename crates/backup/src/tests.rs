@@ -34,6 +34,24 @@ fn backup(store: &dyn Store) -> Vec<u8> {
     write(&*store.snapshot().unwrap(), &HEAD, &mut bytes).unwrap();
     bytes
 }
+
+/// The fixture is a backup that commit 3ed9be9 wrote after its demo: an outage, a recovery and a drain.
+#[test]
+fn released_backup_opens_verifies_and_replays_identically() {
+    use tidegate_controller::history;
+    let store = memory();
+    restore(Cursor::new(include_bytes!("../fixtures/3ed9be9.backup")), &store, HEAD.at).unwrap();
+    let checked = history::checked(&store, 0, 10_000).unwrap();
+    assert_eq!((checked.fault, checked.next), (None, None));
+    let decisions = history::decisions(&store, None, history::end(&store).unwrap().sequence, 10_000).unwrap();
+    assert!(decisions.len() >= 10);
+    for decision in &decisions {
+        let blob = |hash| store.get_blob(hash).unwrap();
+        let replayed = tidegate_record::replay(decision, blob, tidegate_kernel::VERSION, tidegate_kernel::cycle);
+        assert!(replayed.unwrap().same, "decision {}", decision.id);
+    }
+}
+
 fn rows(store: &dyn Store) -> BTreeMap<String, Vec<u8>> {
     store.range("").unwrap().1.into_iter().map(|(key, row)| (key, row.value)).collect()
 }

@@ -228,20 +228,34 @@ impl Loads {
 
     /// Adds to `view` which groups are measured and which regions are in use, before pods are removed.
     pub(crate) fn describe_use(&self, names: &Names, now: Mono, view: &mut PodView) {
-        let mut groups: BTreeMap<GroupIx, (bool, bool)> = BTreeMap::new();
+        /// The edges of one group. Rates are in thousandths of a request per second.
+        #[derive(Default)]
+        struct Group {
+            measured: Option<u64>,
+            /// What edges sent before they lost their stream. They may still be routing.
+            lost: u64,
+            stalled: bool,
+        }
+        let mut groups: BTreeMap<GroupIx, Group> = BTreeMap::new();
         let mut places: BTreeMap<&Place, (bool, bool)> = BTreeMap::new();
         for edge in self.edges.values() {
             if let Some(group) = names.group(&edge.group) {
-                let (reporting, stalled) = groups.entry(group).or_default();
-                *reporting |= edge.fresh(now);
-                *stalled |= edge.open && !edge.fresh(now) && now.since(edge.heard) < LAST_USE;
+                let group = groups.entry(group).or_default();
+                let rate = edge.rows.values().map(|row| row.milli_rps()).fold(0, u64::saturating_add);
+                if edge.fresh(now) {
+                    group.measured = Some(rate.saturating_add(group.measured.unwrap_or(0)));
+                } else if now.since(edge.heard) < LAST_USE {
+                    (group.lost, group.stalled) = (group.lost.saturating_add(rate), group.stalled || edge.open);
+                }
             }
             for (place, row) in edge.rows.iter().filter(|_| now.since(edge.heard) < LAST_USE) {
                 let (receiving, in_flight) = places.entry(place).or_default();
                 (*receiving, *in_flight) = (*receiving || row.issued > 0, *in_flight || row.open > 0);
             }
         }
-        (view.measured_groups, view.silent_groups) = groups.keys().partition(|group| groups[*group] == (true, false));
+        // Sidecars come and go all the time, so a small loss does not count.
+        let is_measured = |group: &Group| !group.stalled && group.measured.is_some_and(|rate| group.lost <= rate / 8);
+        (view.measured_groups, view.silent_groups) = groups.keys().partition(|group| is_measured(&groups[*group]));
         for ((class, region), (receiving, in_flight)) in places {
             let place = names.class(class).zip(names.region(region));
             view.receiving.extend(place.filter(|_| receiving));

@@ -239,3 +239,18 @@ fn what_is_listed_here_is_what_translate_lists() {
     }
     assert!(draining > 0);
 }
+
+#[test]
+fn group_is_not_measured_while_a_large_part_of_its_proxies_is_disconnected() {
+    let fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
+    for (lost, at, measured) in [(100, 30, false), (5, 30, true), (100, 700, true)] {
+        let (mut loads, _) = one(lost, 0);
+        loads.take(None, &LoadIn::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
+        let (edge, group, classes) = ("e2".to_owned(), "edge-de".to_owned(), report("aws/a", 100, 0));
+        let kept = LoadIn::Reported { edge, group, stream: 2, classes, endpoints: EndpointLoads::default() };
+        loads.take(None, &kept, Mono(at * S));
+        let mut view = PodView::default();
+        loads.describe_use(&Names::of(&fleet), Mono(at * S), &mut view);
+        assert_eq!(view.measured_groups.len(), usize::from(measured), "{lost} lost, at {at} s");
+    }
+}

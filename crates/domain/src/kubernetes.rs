@@ -161,7 +161,7 @@ pub struct PodPool {
     pub placement: PlacementIx,
     /// The cluster.
     pub cluster: ClusterIx,
-    /// The endpoint that stands for these pods in probes and verdicts. It has no host: its addresses are discovered.
+    /// The endpoint that represents these pods in probes and verdicts. It has no host: its addresses are discovered.
     /// None for a worker, and where the configuration forbids the cluster.
     pub endpoint: Option<EndpointIx>,
 }
@@ -170,7 +170,7 @@ pub struct PodPool {
 pub type PoolKey = (Name, DeploymentName);
 
 impl Endpoint {
-    /// Whether it stands for a [`PodPool`].
+    /// Whether it represents a [`PodPool`].
     #[must_use]
     pub fn is_discovered(&self) -> bool {
         self.host.is_empty()

@@ -191,7 +191,7 @@ pub struct Replicas {
 pub struct PoolState {
     /// It has no traffic, and no ready pod that probers have agreed on. Its endpoint counts in no verdict.
     pub idle: bool,
-    /// When the wanted replicas last changed, or when the pool was first planned.
+    /// When the wanted replicas last changed, or when the pool was first reported.
     pub changed: Option<Mono>,
     /// Since when it has had more replicas than it needs.
     pub surplus_since: Option<Mono>,
@@ -199,6 +199,8 @@ pub struct PoolState {
     pub progress: Option<(Mono, u32)>,
     /// After an abandoned scale-up: when it may be tried again, and the replicas that were wanted.
     pub stalled: Option<(Mono, u32)>,
+    /// Of the wanted replicas, the most that have been ready. They may be serving, whatever Kubernetes reports now.
+    pub established: u32,
 }
 
 /// Explains the size of one pool.

@@ -27,6 +27,15 @@ struct RawEndpoint {
 #[derive(Clone, Default, Deserialize)]
 struct RawConditions {
     ready: Option<bool>,
+    serving: Option<bool>,
+    terminating: Option<bool>,
+}
+
+impl RawConditions {
+    /// `ready` alone is always true for a Service with `publishNotReadyAddresses`.
+    fn are_met(&self) -> bool {
+        self.ready != Some(false) && self.serving != Some(false) && self.terminating != Some(true)
+    }
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -58,7 +67,7 @@ impl Projection for Slice {
     const PAGE: u32 = 50;
 
     fn project(raw: RawSlice) -> Entry<Self> {
-        let ready = raw.endpoints.iter().flatten().filter(|endpoint| endpoint.conditions.ready != Some(false));
+        let ready = raw.endpoints.iter().flatten().filter(|endpoint| endpoint.conditions.are_met());
         let ready = ready.filter_map(|endpoint| {
             let ip: IpAddr = endpoint.addresses.first()?.parse().ok()?;
             Some((endpoint.target_ref.uid.as_ref().map_or_else(|| stable_hash(ip), stable_hash), ip))
@@ -189,6 +198,16 @@ mod tests {
         assert_eq!(read(&store, &mut pods), (2, "[10.0.0.1:80]".into()));
         put(&store, "a", 80, &[]);
         assert_eq!(read(&store, &mut pods), (1, "[10.0.0.1:80]".into()));
+    }
+
+    #[test]
+    fn published_pod_that_is_unready_or_terminating_does_not_count() {
+        let (store, mut pods) = (Store::default(), ReadyPods::default());
+        let with = |ip: &str, conditions: Value| json!({ "addresses": [ip], "conditions": conditions });
+        let unready = with("10.0.0.1", json!({ "ready": true, "serving": false }));
+        let terminating = with("10.0.0.2", json!({ "ready": true, "serving": true, "terminating": true }));
+        put(&store, "a", 80, &[unready, terminating, pod("c", "10.0.0.3")]);
+        assert_eq!(read(&store, &mut pods).0, 1);
     }
 
     #[test]

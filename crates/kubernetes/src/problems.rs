@@ -70,7 +70,7 @@ pub(crate) fn headroom_unknown(verb: &str, resource: Resource) -> WorkloadProble
 pub(crate) fn outdated(resource: Resource, namespace: &str) -> WorkloadProblem {
     let (resource, fix) = (resource.qualified(), "see the agent's log and the API server's load");
     let cause = format!("the API keeps failing to list {resource} for namespace {namespace}");
-    problem(Kind::Warning, format!("{cause}, so this report may be outdated: {fix}"))
+    problem(Kind::Missing, format!("{cause}, so this report may be outdated: {fix}"))
 }
 
 /// `condition` is the message of `ReplicaFailure`, which names a pod and current use; only the quota's name is taken.

@@ -262,8 +262,8 @@ impl Tracker {
         report.autoscaler_min = autoscaler.map(|autoscaler| autoscaler.value);
         report.has_volume_claims = template.has_volume_claims;
         report.disruptions_allowed = match self.budgets.state() {
-            // An unreadable budget may forbid every disruption.
-            ListState::Denied(_) => Some(0),
+            // An unreadable or outdated budget may forbid every disruption.
+            ListState::Denied(_) | ListState::Stale | ListState::Failing => Some(0),
             _ => self.budgets.read("", |all| all.items.values().filter_map(|b| b.disruptions_allowed(template)).min()),
         };
     }

@@ -24,7 +24,7 @@ alike! {
         autoscaler_min, has_volume_claims, problems }
     PoolProblem { kind, message }
     Replicas { pool, count }
-    PoolState { idle, changed, surplus_since, progress, stalled }
+    PoolState { idle, changed, surplus_since, progress, stalled, established }
     PoolReport { serving, incoming, standby, status }
 }
 

@@ -114,6 +114,12 @@ impl Places {
         let pools = self.pools.get(&(class, region)).map_or(&[][..], Vec::as_slice);
         // A gateway counts for the pods behind it. Alone in its region it needs no weight, and pod changes send nothing.
         let shared = pools.len() > 1 || !hosts.is_empty();
+        // While a service is converted, a listed endpoint is often the very load balancer that is discovered.
+        let gateways = pools.iter().filter(|(_, gateway)| *gateway).flat_map(|(pool, _)| &pool.all);
+        let gateways: Vec<_> = gateways.map(|at| address(&at.ip().to_string(), at.port())).collect();
+        hosts.retain(
+            |host| !matches!(&host.host_identifier, Some(HostIdentifier::Endpoint(e)) if gateways.contains(&e.address)),
+        );
         for (pool, gateway) in pools {
             let weight = (shared && *gateway).then(|| (pool.ready / pool.all.len().max(1) as u32).max(1));
             hosts.extend(pool.all.iter().map(|at| LbEndpoint {

@@ -18,7 +18,7 @@ use dashmap::DashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tidegate_controller::{AddressSet, ClusterUpdate, Model};
-use tidegate_domain::{DeploymentName, Discovered, Millis, Name, PoolKey, PoolObservation};
+use tidegate_domain::{DeploymentName, Discovered, Millis, Mono, Name, PoolKey, PoolObservation};
 use tidegate_proto::v1::{ClusterReport, FreeCapacity, WorkloadReport};
 use tokio::sync::watch;
 use wire::ReportError;
@@ -35,6 +35,8 @@ pub(crate) struct Agent {
     stream: u64,
     workloads: usize,
     pub(crate) connected: bool,
+    /// When its last stream ended, unless another is open.
+    closed: Option<Mono>,
     pub(crate) version: String,
     pub(crate) free: Option<FreeCapacity>,
 }
@@ -126,7 +128,15 @@ impl Discovery {
 
     fn close(&self, cluster: &Name, stream: u64) {
         if let Some(mut agent) = self.agents.get_mut(cluster).filter(|agent| agent.stream == stream) {
-            agent.connected = false;
+            (agent.connected, agent.closed) = (false, Some(clock::mono()));
+        }
+    }
+
+    /// Lets saved state replace a pool whose agent has been away from this server for longer than `after`.
+    fn expire(&self, key: &PoolKey, after: Millis, now: Mono) {
+        let away = self.agent(&key.0).closed.is_some_and(|at| now.since(at) > after);
+        if let Some(mut pool) = self.pools.get_mut(key).filter(|_| away) {
+            pool.live = false;
         }
     }
 

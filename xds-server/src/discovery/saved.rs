@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_controller::{ClusterUpdate, Input, Model, keys, persist};
-use tidegate_domain::{Name, PoolKey};
+use tidegate_domain::{Millis, Name, PoolKey};
 use tidegate_proto::v1::WorkloadReport;
 use tidegate_store::{Store, StoreError};
 
@@ -17,11 +17,16 @@ const SAVE_EVERY_SECONDS: u64 = 15;
 /// The most addresses of one pool that fit in a value of the store.
 const ADDRESSES_MAX: usize = 3_000;
 
-/// Reads the saved pools that no agent has reported to this process.
+/// Reads the saved pools whose agents do not report to this process.
 pub(crate) fn restore(discovery: &Discovery, store: &dyn Store) -> Result<Vec<Input>, StoreError> {
     let updates = store.range(keys::POOLS)?.1.into_iter().filter_map(|(key, row)| {
         let cluster = Name::new(key.strip_prefix(keys::POOLS)?.split('/').next()?).ok()?;
         let workload = wire::workload(WorkloadReport::decode(row.value.as_slice()).ok()?).ok()?;
+        // The agent may still reach the leader. After two saves, a row that differs is the newer one.
+        let key = (cluster.clone(), workload.0.clone());
+        if encode(discovery, &key).as_ref() != Some(&row.value) {
+            discovery.expire(&key, Millis(2_000 * SAVE_EVERY_SECONDS), crate::clock::mono());
+        }
         let pools = vec![discovery.set(&cluster, workload, false)?];
         Some(Input::Cluster(ClusterUpdate { cluster, first: false, api_age: None, api_error: String::new(), pools }))
     });

@@ -64,13 +64,20 @@ fn replaced_stream_neither_writes_nor_disconnects_its_successor() {
 }
 
 #[test]
-fn saved_addresses_never_replace_reported_ones() {
+fn saved_addresses_replace_reported_ones_only_after_the_agent_has_left() {
     let discovery = connected();
     let saved = || wire::workload(workload("api", &["10.0.0.9:80"])).unwrap();
     assert!(discovery.set(&cluster(), saved(), false).is_some_and(|(_, observed)| !observed.fresh));
     discovery.apply(&cluster(), 2, report(vec![workload("api", &["10.0.0.1:80"])])).unwrap();
-    assert_eq!(discovery.set(&cluster(), saved(), false), None);
-    assert_eq!(published(&discovery), ["10.0.0.1:80"]);
+    let restore = |after: u64| {
+        discovery.expire(&(cluster(), saved().0), Millis(30_000), clock::mono() + Millis(after));
+        discovery.set(&cluster(), saved(), false);
+        published(&discovery)
+    };
+    assert_eq!(restore(60_000), ["10.0.0.1:80"]);
+    discovery.close(&cluster(), 2);
+    assert_eq!(restore(0), ["10.0.0.1:80"]);
+    assert_eq!(restore(60_000), ["10.0.0.9:80"]);
 }
 
 #[test]

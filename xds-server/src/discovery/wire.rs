@@ -37,6 +37,8 @@ pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportErr
         added: decode(std::mem::take(&mut report.added))?,
         removed: decode(std::mem::take(&mut report.removed))?,
         ready: report.ready,
+        vacated: [report.replicas, report.running, report.terminating] == [0; 3]
+            && report.problems.iter().all(|problem| problem.kind() != Kind::Permission),
     };
     report.problems.truncate(PROBLEMS_MAX);
     report.problems.iter_mut().for_each(|problem| problem.message = printable(&problem.message));

@@ -13,7 +13,7 @@ const FALLBACK_PERIOD: Millis = Millis(60_000);
 
 /// The addresses that an agent reports for one pool.
 ///
-/// The published set never becomes empty. Kubernetes reports no ready pod when it loses contact with its nodes, though
+/// The published set is not emptied while pods exist. Kubernetes reports no ready pod when it loses contact with its nodes, though
 /// the pods still serve; the last addresses then stay, and probes decide.
 #[derive(Debug, Default)]
 pub struct AddressSet {
@@ -33,6 +33,8 @@ pub struct AddressChange {
     pub removed: Vec<SocketAddr>,
     /// The pool's ready pods.
     pub ready: u32,
+    /// It is scaled to zero and its last pod has ended: other pods may have its addresses by now.
+    pub vacated: bool,
 }
 
 impl AddressSet {
@@ -44,10 +46,16 @@ impl AddressSet {
         let touched = change.reset || !change.added.is_empty() || !change.removed.is_empty();
         change.removed.iter().for_each(|address| _ = self.reported.remove(address));
         self.reported.extend(change.added);
-        if !touched && change.ready == self.published.ready {
+        let before = Arc::clone(&self.published);
+        if change.vacated && self.reported.is_empty() {
+            // The sample stays, so that probes still give a verdict.
+            self.published = Arc::new(PoolAddresses { sample: before.sample.clone(), ..PoolAddresses::default() });
+            self.fallback = None;
+            return self.published != before;
+        }
+        if !touched && change.ready == before.ready {
             return false;
         }
-        let before = Arc::clone(&self.published);
         let larger =
             |(set, at): &(Arc<PoolAddresses>, Mono)| set.ready > before.ready && now.since(*at) < FALLBACK_PERIOD;
         let kept = self.fallback.take().filter(larger).unwrap_or((Arc::clone(&before), now));
@@ -67,7 +75,7 @@ impl AddressSet {
         self.reported.len()
     }
 
-    /// The addresses to publish; empty only if none was ever reported.
+    /// The addresses to publish.
     #[must_use]
     pub fn published(&self) -> &Arc<PoolAddresses> {
         &self.published
@@ -118,6 +126,16 @@ mod tests {
         assert!(!set.apply(AddressChange::default(), at(600)), "the fallback stays while nothing is ready");
         set.apply(AddressChange { added: pods(20..21), ready: 1, ..Default::default() }, at(601));
         assert_eq!(set.published().all, pods(20..21));
+    }
+
+    #[test]
+    fn addresses_of_a_deployment_without_pods_are_withdrawn() {
+        let mut set = with(10);
+        set.apply(AddressChange { removed: pods(0..10), ..Default::default() }, Mono(1));
+        assert_eq!(set.published().all.len(), 10);
+        assert!(set.apply(AddressChange { vacated: true, ..Default::default() }, Mono(2)));
+        set.apply(AddressChange { reset: true, ..Default::default() }, Mono(3));
+        assert_eq!((set.published().all.len(), set.published().sample.len()), (0, 10));
     }
 
     #[test]

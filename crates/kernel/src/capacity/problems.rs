@@ -4,7 +4,7 @@ use super::need::Needs;
 use super::scale::Sizer;
 use super::supply::Ceiling;
 use crate::place::Ground;
-use tidegate_domain::{Alarm, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind};
+use tidegate_domain::{Alarm, Cluster, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind};
 
 /// A cluster raises an alarm once it has been unreachable for this long; a restart of its agent takes less.
 const UNREACHABLE_ALARM: Millis = Millis(15_000);
@@ -77,27 +77,27 @@ fn problems(g: &Ground, needs: &Needs, sizer: &Sizer, pool: PoolIx) -> Vec<PoolP
         && need.planned.max(placement.min_replicas) >= supply.max()
         && !observed.has(ProblemKind::Quota)
     {
-        let (kind, fix) = match supply.ceiling {
-            Ceiling::PodsMax => (ProblemKind::Quota, format!("raise `podsMax` of Cluster {}", cluster.name)),
-            Ceiling::Quota => (
-                ProblemKind::Quota,
-                format!("raise the ResourceQuota of namespace {namespace} or the autoscaler's maximum"),
-            ),
-            Ceiling::Nodes => (
-                ProblemKind::Unschedulable,
-                "no node has capacity for another; add nodes, or set `nodeAutoscaling: true`".to_owned(),
-            ),
-        };
+        let (kind, fix) = ceiling_fix(supply.ceiling, cluster, namespace);
         add(kind, format!("Deployment {deployment} needs more pods than it can have: {fix}"));
     }
     if placement.per_pod().is_none() && situation.out_of_capacity && supply.fixed.is_none() {
-        add(
-            ProblemKind::Unplaced,
-            format!(
-                "not all replicas of Deployment {deployment} can be placed. Add capacity, or restore a drained cluster"
-            ),
-        );
+        let fix = "Add capacity, or restore a drained cluster";
+        add(ProblemKind::Unplaced, format!("not all replicas of Deployment {deployment} can be placed. {fix}"));
     }
     found.extend(observed.problems.iter().filter(|p| p.kind != ProblemKind::Warning).cloned());
     found
+}
+
+fn ceiling_fix(ceiling: Ceiling, cluster: &Cluster, namespace: &str) -> (ProblemKind, String) {
+    match ceiling {
+        Ceiling::PodsMax => (ProblemKind::Quota, format!("raise `podsMax` of Cluster {}", cluster.name)),
+        Ceiling::Quota => (
+            ProblemKind::Quota,
+            format!("raise the ResourceQuota of namespace {namespace} or the autoscaler's maximum"),
+        ),
+        Ceiling::Nodes => {
+            let fix = "no node has capacity for another; add nodes, or set `nodeAutoscaling: true`";
+            (ProblemKind::Unschedulable, fix.to_owned())
+        }
+    }
 }

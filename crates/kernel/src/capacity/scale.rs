@@ -37,7 +37,12 @@ impl<'a> Sizer<'a> {
         memory.resize(supplies.len(), PoolState::default());
         for (i, (memory, supply)) in memory.iter_mut().zip(supplies).enumerate() {
             memory.idle = g.q.judged.idle.get(i).copied().unwrap_or(false);
-            memory.changed.get_or_insert(g.q.now);
+            // Without a history, every running pod may have been ready.
+            let running = if memory.changed.is_none() { supply.observed.running } else { 0 };
+            memory.established = memory.established.max(supply.observed.ready).max(running);
+            if supply.observed.fresh {
+                memory.changed.get_or_insert(g.q.now);
+            }
             memory.stalled = memory.stalled.filter(|_| supply.stalled);
         }
         let wanted = fleet.pools().map(|(pool, _)| current(fleet.placement_of(pool).scaled_by, &supplies[pool.at()]));
@@ -86,6 +91,7 @@ impl<'a> Sizer<'a> {
             if *wanted != supply.wanted {
                 memory.changed = Some(g.q.now);
             }
+            memory.established = memory.established.min(wanted.unwrap_or(supply.observed.replicas));
         }
     }
 
@@ -128,7 +134,7 @@ impl<'a> Sizer<'a> {
         }
         for other in self.g.lower_priorities(pool) {
             let (need, wanted) = (self.needs.pools[other.at()], self.wanted[other.at()].unwrap_or(0));
-            let taken = left.min(wanted.saturating_sub(need.serving.max(fleet.placement_of(other).min_replicas)));
+            let taken = left.min(wanted.saturating_sub(need.serving.max(self.g.reclaim_floor(other))));
             if taken > 0 && !need.short {
                 (self.wanted[other.at()], self.reclaimed[other.at()], left) =
                     (Some(wanted - taken), true, left - taken);
@@ -162,13 +168,13 @@ impl<'a> Sizer<'a> {
         let (fleet, now, supply) = (self.g.q.fleet, self.g.q.now, self.supply(pool));
         let (placement, need) = (fleet.placement_of(pool), self.needs.pools[pool.at()]);
         let situation = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()];
-        let floor = need.with_standby.max(placement.min_replicas);
+        let floor = need.with_standby.max(placement.min_replicas).max(self.stand_in(pool));
         let wanted = self.wanted[pool.at()].unwrap_or(0);
         let since = self.memory[pool.at()].surplus_since.take().unwrap_or(now);
         if supply.stalled && wanted > supply.observed.ready {
             // Only pods that never became ready go. They stay while nothing else can take the load.
             if !need.short && !(situation.unserved && situation.out_of_capacity) {
-                self.wanted[pool.at()] = Some(floor.max(supply.observed.ready).min(wanted));
+                self.wanted[pool.at()] = Some(floor.max(self.memory[pool.at()].established).min(wanted));
             }
             return PoolStatus::Stalled;
         }
@@ -176,6 +182,9 @@ impl<'a> Sizer<'a> {
             return match wanted > supply.observed.ready {
                 true => PoolStatus::Starting,
                 false if supply.stalled => PoolStatus::Stalled,
+                false if wanted > need.with_standby.max(placement.min_replicas) && !need.short => {
+                    PoolStatus::AwaitingMove
+                }
                 false => PoolStatus::Steady,
             };
         }
@@ -203,6 +212,20 @@ impl<'a> Sizer<'a> {
         let step = (wanted / 4).max(STEP_MIN).min(allowed).min(wanted - floor);
         self.wanted[pool.at()] = Some(wanted - step);
         if step == 0 { PoolStatus::AwaitingBudget } else { PoolStatus::ScalingDown }
+    }
+
+    /// The pods that the pool's region needs, and that its other clusters do not have ready.
+    fn stand_in(&self, pool: PoolIx) -> u32 {
+        let fleet = self.g.q.fleet;
+        let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
+        let pools = fleet.pools_of(fleet.kubernetes.pools[pool.at()].placement);
+        let pools = pools.filter(|other| placement.per_pod().is_some() && fleet.cluster_of(*other).region == region);
+        let needed = pools.clone().map(|other| self.needs.pools[other.at()].with_standby).fold(0, u32::saturating_add);
+        let ready = pools.filter(|other| *other != pool && self.supply(*other).observed.fresh).map(|other| {
+            let exact = self.wanted[other.at()].filter(|_| placement.scaled_by == Scaler::Tidegate);
+            self.supply(other).ready.min(exact.unwrap_or(u32::MAX))
+        });
+        ready.fold(needed, u32::saturating_sub)
     }
 
     /// The reason why a surplus is not one yet. The wait for the first step starts again afterwards.
@@ -245,9 +268,11 @@ impl<'a> Sizer<'a> {
         let used = self.is_used(pool, &q.view.pods.receiving) || self.is_used(pool, &q.view.pods.in_flight);
         let drained = q.view.pods.plan_acknowledged && !used && q.now >= since + q.fleet.rules.settle;
         let worker = q.fleet.placement_of(pool).per_pod().is_none();
+        // KEDA stays paused for as long as the zero is wanted.
+        let keda = q.fleet.placement_of(pool).scaled_by == Scaler::Keda;
         let wanted = &mut self.wanted[pool.at()];
         match *wanted {
-            Some(0) if observed.fresh && observed.replicas == 0 && observed.running == 0 => *wanted = None,
+            Some(0) if !keda && observed.fresh && observed.replicas == 0 && observed.running == 0 => *wanted = None,
             Some(_) if worker || drained || q.now >= since + FORBIDDEN_GRACE => *wanted = Some(0),
             Some(_) | None => {}
         }

@@ -3,12 +3,14 @@
 use super::need::pods_for;
 use crate::place::{Ground, Load};
 use tidegate_domain::{
-    Bps, Fleet, Health, Mask, MoveKind, PlacementIx, Plan, PoolIx, PoolObservation, PoolStatus, ProblemKind, RegionIx,
-    Scaler, Serving,
+    Bps, Fleet, Health, Mask, Millis, MoveKind, PlacementIx, Plan, PoolIx, PoolObservation, PoolStatus, ProblemKind,
+    RegionIx, Scaler, Serving,
 };
 
 /// [`Load`] units in a milli-request per second.
 pub(super) const LOAD_PER_MILLI_RPS: Load = 100_000_000;
+/// An agent reports the result of a write within this time.
+const WRITE_REPORTED: Millis = Millis(2_000);
 
 /// The pods that a run of the planner counts on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,15 +187,14 @@ impl Ground<'_> {
         // Probes say nothing about a worker, so its own agent's report outweighs a verdict on its region.
         let down = health.map_or(self.region_is_down(region) && !observed.fresh, |health| health == Health::Down);
         let has_claims = |p: PoolIx| observations.get(p.at()).is_some_and(|o| o.has_volume_claims);
-        let blockers =
-            [ProblemKind::Missing, ProblemKind::Permission, ProblemKind::Conflict, ProblemKind::WriteRefused];
+        let wanted = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index));
         let reasons = [
             (is_forbidden(fleet, self.q.mask, index), PoolStatus::Forbidden),
             (down, PoolStatus::Down),
             (!observed.fresh, PoolStatus::Unreachable),
             (fleet.pools_of(pool.placement).any(has_claims), PoolStatus::Pinned),
             (fleet.placement_of(index).scaled_by == Scaler::Nobody, PoolStatus::Observed),
-            (blockers.iter().any(|kind| observed.has(*kind)), PoolStatus::Blocked),
+            (self.is_blocked(index, &observed, wanted), PoolStatus::Blocked),
         ];
         let fixed = reasons.into_iter().find_map(|(applies, status)| applies.then_some(status));
         let backend = self.backends.of_placement(pool.placement);
@@ -206,7 +207,6 @@ impl Ground<'_> {
         };
         let refused = observed.has(ProblemKind::Quota).then_some(observed.running);
         let stalled = self.q.state.pools.get(index.at()).and_then(|memory| memory.stalled);
-        let wanted = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index));
         // Pods beyond the wanted number are about to be removed, unless an autoscaler keeps them.
         let exact = wanted.filter(|_| fixed.is_none() && fleet.placement_of(index).scaled_by == Scaler::Tidegate);
         Supply {
@@ -221,6 +221,17 @@ impl Ground<'_> {
             stalled: stalled.is_some_and(|(until, wanted)| self.q.now < until && observed.ready < wanted),
             observed,
         }
+    }
+
+    /// Whether the agent cannot scale the pool up.
+    fn is_blocked(&self, pool: PoolIx, observed: &PoolObservation, wanted: Option<u32>) -> bool {
+        // A refused step down says nothing about the next step up, whose result takes a moment to be reported.
+        let lowering = wanted.is_some_and(|wanted| wanted < observed.autoscaler_min.unwrap_or(observed.replicas));
+        let changed = self.q.state.pools.get(pool.at()).and_then(|memory| memory.changed);
+        let answered = changed.is_none_or(|at| self.q.now >= at + WRITE_REPORTED);
+        let blockers = [ProblemKind::Missing, ProblemKind::Permission, ProblemKind::Conflict];
+        blockers.iter().any(|kind| observed.has(*kind))
+            || (observed.has(ProblemKind::WriteRefused) && answered && !lowering)
     }
 
     /// Gives each pool what is left of its cluster after the promises to all other pools.
@@ -261,13 +272,21 @@ impl Ground<'_> {
                 let spare = self.lower_priorities(pool).into_iter().map(|other| {
                     let (of, region) = (fleet.kubernetes.pools[other.at()].placement, fleet.cluster_of(other).region);
                     let serving = pods_for(self, of, region, loads[self.pod_cell(of, region)]);
-                    self.pods.supply[other.at()]
-                        .claimed
-                        .saturating_sub(serving.max(fleet.placement_of(other).min_replicas))
+                    self.pods.supply[other.at()].claimed.saturating_sub(serving.max(self.reclaim_floor(other)))
                 });
                 self.pods.supply[pool.at()].reclaimable = spare.fold(0, u32::saturating_add);
             }
         }
+    }
+
+    /// The replicas that a more important workload cannot take: the minimum, and every pod that may be getting requests.
+    pub(super) fn reclaim_floor(&self, pool: PoolIx) -> u32 {
+        let (fleet, observed) = (self.q.fleet, &self.pods.supply[pool.at()].observed);
+        let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
+        let used = self.pods.carrying[self.pod_cell(fleet.kubernetes.pools[pool.at()].placement, region)]
+            || placement.classes.iter().any(|class| self.q.view.pods.receiving.contains(&(*class, region)));
+        let established = self.q.state.pools.get(pool.at()).map_or(observed.running, |memory| memory.established);
+        placement.min_replicas.max(if used { established.max(observed.ready) } else { 0 })
     }
 
     /// Whether `plan` sheds requests of the workload.

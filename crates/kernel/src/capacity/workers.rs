@@ -5,6 +5,7 @@
 
 use super::need::{Need, Situation};
 use super::scale::current;
+use super::supply::Supply;
 use crate::pace::{paused, steps_paused};
 use crate::place::Ground;
 use tidegate_domain::{MoveKind, PicoDollars, PlacementIx, PoolIx, PoolStatus};
@@ -57,6 +58,13 @@ pub(super) fn place(g: &Ground, placement: PlacementIx, replicas: u32, twice: bo
     let supply = |site: &Site| &g.pods.supply[site.pool.at()];
     let running: u32 = sites.iter().map(|site| site.has.max(supply(site).observed.running)).sum();
     let mut may_start = if twice { u32::MAX } else { replicas.saturating_sub(running) };
+    // Its replicas may be in a cluster that has not reported yet, or that may not have received its zero.
+    let unknown = |supply: &Supply| {
+        !supply.observed.fresh && supply.wanted.is_some() == (supply.fixed == Some(PoolStatus::Forbidden))
+    };
+    if !twice && sites.iter().any(|site| unknown(supply(site))) {
+        layout = sites.iter().map(|site| site.has).collect();
+    }
     let mut situation = Situation { out_of_capacity: placed < replicas, ..Situation::default() };
     for (site, count) in sites.iter().zip(layout) {
         let more = count.saturating_sub(site.has).min(may_start);
@@ -116,7 +124,9 @@ fn fill(sites: &[Site], replicas: u32, start: impl Fn(&Site) -> u32) -> Vec<u32>
 /// Whether an economic move may begin (I10, I16). One that must stop first goes on: it has a surplus already.
 fn may_move_for_cost(g: &Ground, sites: &[Site]) -> bool {
     let memory = |site: &Site| g.q.state.pools.get(site.pool.at()).copied().unwrap_or_default();
-    let dwelt = |site: &Site| memory(site).changed.is_some_and(|at| g.q.now >= at + g.q.fleet.rules.min_residency);
+    let dwelt = |site: &Site| {
+        memory(site).changed.map_or(site.takes.is_none(), |at| g.q.now >= at + g.q.fleet.rules.min_residency)
+    };
     let under_way =
         sites.iter().any(|site| site.takes.is_some() && site.keeps > 0 && memory(site).surplus_since.is_some());
     let allowed = steps_paused(g).is_none() && paused(g, MoveKind::Economic).is_none() && g.safety_on;

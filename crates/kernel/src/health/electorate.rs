@@ -224,7 +224,7 @@ impl<'a> Bench<'a> {
 pub(super) struct Count {
     /// Every eligible member sees it well.
     pub(super) all_well: bool,
-    /// It stands for an idle pool, and counts in no verdict.
+    /// It represents an idle pool, and counts in no verdict.
     pub(super) idle: bool,
     /// Votes of the members outside the region.
     pub(super) tally: Tally,

@@ -42,9 +42,8 @@ pub(super) fn check(lint: &mut Lint) {
     };
     let mut is_over: Vec<bool> = load.iter().zip(&limit).map(|(load, limit)| load > limit).collect();
     for (at, here) in own.iter().enumerate().filter(|(_, here)| **here > 0) {
-        is_over[at % n] |= *here > usable(at / n, at % n) && !keeps(at / n, at % n);
-        is_over[at % n] |=
-            pods::capacity(lint, at / n, (at % n).into(), false).is_some_and(|c| *here > c.max(before[at]));
+        let over_pods = pods::capacity(lint, at / n, (at % n).into(), false).is_some_and(|c| *here > c.max(before[at]));
+        is_over[at % n] |= over_pods || (*here > usable(at / n, at % n) && !keeps(at / n, at % n));
     }
     let over: Vec<usize> = (0..n).filter(|r| is_over[*r] && !excused[*r]).collect();
     let movable = std::cell::LazyCell::new(|| Movable::of(lint, &demand));
@@ -75,8 +74,7 @@ pub(super) fn check(lint: &mut Lint) {
     }
     for (i, r, lower) in unfair {
         let what = if lower { "is shed while a lower class stays" } else { "is shed beside room" };
-        let s = &lint.plan.splits[i];
-        lint.blame(Rule::ShedOrder, Some(s), Some(RegionIx::from(r)), what);
+        lint.blame(Rule::ShedOrder, Some(&lint.plan.splits[i]), Some(RegionIx::from(r)), what);
     }
 }
 

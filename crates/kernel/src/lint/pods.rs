@@ -54,6 +54,8 @@ pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
         let permitted = placement.classes.iter().all(|c| fleet.permits(*c, region) && lint.allowed_at_all(*c, region));
         let left = pools_in(lint, index, region).map(|p| match p == wanted.pool {
             true => wanted.count,
+            // Ready pods may be given up only for ready pods.
+            false if wanted.count < now.ready => observed(p).ready,
             false => plan.replicas_of(p).unwrap_or(0).max(observed(p).ready),
         });
         let left = left.map(u128::from).sum::<u128>() + listed(lint, index, region).count() as u128;

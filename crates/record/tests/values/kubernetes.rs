@@ -81,6 +81,7 @@ impl Draw {
         let plan = Plan { replicas: vec![Replicas { pool: PoolIx(self.u32()), count: self.u32() }], ..Plan::default() };
         let pool = PoolState {
             idle: self.bit(),
+            established: self.u32(),
             changed: self.some(Draw::mono),
             surplus_since: self.some(Draw::mono),
             progress: self.some(|d| (d.mono(), d.u32())),

@@ -40,7 +40,11 @@ impl World {
             WorkloadRole::Server { per_pod, .. } if stopped > 0 => {
                 let load = self.applied.as_ref().map_or(0, |(_, plan)| self.load_on(fleet, plan, pool));
                 // The planner ignores demand that is less than an eighth above the declared one.
-                if u64::from(wanted) * per_pod.0 < load * 8 / 9 {
+                let region = fleet.cluster_of(pool).region;
+                let others = fleet.pools_of(fleet.kubernetes.pools[pool.at()].placement);
+                let others = others.filter(|other| *other != pool && fleet.cluster_of(*other).region == region);
+                let left = wanted + others.map(|other| self.pods(fleet, other).ready(now)).sum::<u32>();
+                if u64::from(left) * per_pod.0 < load * 8 / 9 {
                     self.violate(&format!("I17: {name} is scaled to {wanted} under a load of {} rps", load / 1_000));
                 }
             }

@@ -1,7 +1,7 @@
 //! A model of one cluster and its agent: pods start at the declared rate, and the agent applies the newest plan.
 
 use std::collections::BTreeMap;
-use tidegate_domain::{DeploymentName, PoolObservation, PoolProblem};
+use tidegate_domain::{DeploymentName, PoolObservation, PoolProblem, ProblemKind};
 
 /// One Deployment. Times are virtual milliseconds.
 #[derive(Debug, Clone, Default)]
@@ -17,6 +17,9 @@ pub(super) struct FakeDeployment {
     pub(super) quota: Option<u32>,
     pub(super) has_volume_claims: bool,
     pub(super) problems: Vec<PoolProblem>,
+    /// An admission rule refuses fewer replicas.
+    pub(super) refuses_below: u32,
+    refused: bool,
     has_address: bool,
 }
 
@@ -27,6 +30,10 @@ impl FakeDeployment {
     }
 
     pub(super) fn scale(&mut self, replicas: u32) {
+        self.refused = replicas < self.refuses_below;
+        if self.refused {
+            return;
+        }
         self.replicas = replicas;
         // As in Kubernetes, pods that are not ready go first.
         self.pods.sort_unstable();
@@ -36,6 +43,8 @@ impl FakeDeployment {
     pub(super) fn observe(&mut self, now: u64) -> PoolObservation {
         let ready = if self.readiness_lost { 0 } else { self.ready(now) };
         self.has_address |= ready > 0;
+        let refusal =
+            self.refused.then(|| PoolProblem { kind: ProblemKind::WriteRefused, message: "refused".to_owned() });
         PoolObservation {
             fresh: true,
             replicas: self.replicas,
@@ -45,7 +54,7 @@ impl FakeDeployment {
             replicas_max: self.quota,
             disruptions_allowed: self.min_available.map(|min| ready.saturating_sub(min)),
             has_volume_claims: self.has_volume_claims,
-            problems: self.problems.clone(),
+            problems: self.problems.iter().cloned().chain(refusal).collect(),
             ..PoolObservation::default()
         }
     }

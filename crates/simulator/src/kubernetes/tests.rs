@@ -172,7 +172,8 @@ fn priced(edit: (&str, &str)) -> Checked {
         format!("kind: {kind}\nname: {name}\nspec: {{ {spec} }}\n---\napiVersion: tidegate/v1\n")
     };
     let pools = [AWS, AZURE, GCP].map(|region| document("Pool", region, "listPrice: $5, spotShare: 100 %")).concat();
-    let economics = document("Economics", "economics", "") + &document("Workload", "shop/eu", "perMachine: 10 rps");
+    let economics =
+        document("Economics", "economics", "tariffs: 2026-12") + &document("Workload", "shop/eu", "perMachine: 10 rps");
     let mut world = settled(&[edit, ("kind: Rules", &format!("{pools}{economics}kind: Rules"))]);
     [(AWS, 100), (AZURE, 200), (GCP, 200)].into_iter().for_each(|(region, cents)| world.quote(region, cents));
     world.run(120);
@@ -387,6 +388,66 @@ fn two_clusters_of_one_region_share_its_pods() {
     world.drain("aws").unwrap();
     assert!(world.run_until(150, |w| w.replicas("eu") == [0, 0, 20, 20]).is_some());
     assert_eq!(world.rps(0, GCP), 400);
+}
+
+#[test]
+fn serving_cluster_gives_up_pods_only_for_ready_ones_in_its_region() {
+    world!(world, &[]);
+    world.of("eu", "gcp-nl").broken_image = true;
+    let sibling = ("name: gcp-nl\nspec: { region: gcp/europe-west4", "name: gcp-nl\nspec: { region: aws/eu-central-1");
+    world.reconfigure(&[sibling]).unwrap();
+    assert!(world.run_until(300, |w| w.replicas("eu")[0] != 40).is_none());
+    world.of("eu", "gcp-nl").broken_image = false;
+    assert!(world.run_until(300, |w| w.replicas("eu") == [20, 0, 20, 0]).is_some());
+}
+
+#[test]
+fn lost_readiness_removes_no_standby_and_no_pod_above_the_declared_demand() {
+    world!(world, &[(EU, "scaledBy: tidegate\n  standby: 100 %")]);
+    world.demand_percent = 200;
+    world.run(90);
+    let before = world.replicas("eu");
+    assert!(before[0] >= 80 && before[2] >= 80, "{before:?}");
+    world.proxies_report = false;
+    ["aws-de", "gcp-nl"].into_iter().for_each(|cluster| world.of("eu", cluster).readiness_lost = true);
+    for _ in 0..2 {
+        assert!(world.run_until(200, |w| w.replicas("eu")[0] < before[0] || w.replicas("eu")[2] < before[2]).is_none());
+        world.restart_server().unwrap();
+    }
+}
+
+#[test]
+fn worker_is_not_started_before_every_cluster_has_reported() {
+    let mut checked = Checked(World::new(&[]).unwrap());
+    let world = &mut checked.0;
+    world.of("mailer", "azure-nl").scale(6);
+    world.agent_down("azure-nl", true);
+    world.run(60);
+    assert_eq!(world.replicas("mailer"), [0, 6, 0, 0]);
+    world.agent_down("azure-nl", false);
+    assert!(world.run_until(400, |w| w.replicas("mailer") == [6, 0, 0, 0]).is_some());
+}
+
+#[test]
+fn refused_scale_down_does_not_block_the_next_scale_up() {
+    world!(world, &[]);
+    world.of("eu", "gcp-nl").refuses_below = 2;
+    world.of("eu", "gcp-nl").replicas = 2;
+    world.run(10);
+    assert!(world.alarms().contains("refused"), "{}", world.alarms());
+    world.set_provider_down("aws", true);
+    assert!(world.run_until(20, |w| w.rps(0, GCP) == 400).is_some());
+}
+
+#[test]
+fn narrowing_keeps_keda_paused_in_an_empty_cluster() {
+    let keda = (EU, "scaledBy: keda");
+    world!(world, &[keda]);
+    world.reconfigure(&[keda, ("[DE, NL]", "[DE]")]).unwrap();
+    world.run(60);
+    let (fleet, plan) = world.applied.as_ref().unwrap();
+    let (pool, _) = fleet.pools().find(|(pool, _)| fleet.pool_name(*pool) == "shop/eu in gcp-nl").unwrap();
+    assert_eq!(plan.replicas_of(pool), Some(0));
 }
 
 #[test]

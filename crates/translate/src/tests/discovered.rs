@@ -69,6 +69,14 @@ fn gateway_counts_for_its_pods_and_forbidden_pods_are_not_listed() {
 }
 
 #[test]
+fn gateway_that_is_also_listed_appears_once() {
+    let mut fleet = with_clusters();
+    let expected = hosts(&fleet, &plan(&fleet), 0);
+    (fleet.endpoints[2].host, fleet.endpoints[2].port) = ("10.0.1.1".to_owned(), 80);
+    assert_eq!(hosts(&fleet, &plan(&fleet), 0), expected);
+}
+
+#[test]
 fn pool_that_the_plan_takes_out_is_not_listed() {
     let fleet = with_clusters();
     let mut plan = plan(&fleet);
