@@ -123,6 +123,8 @@ const WITHOUT_DOMAIN: &[&str] = &["tidegate-domain", "tidegate-xds", "tidegate-p
 
 /// What a room's tests and benches may use besides its own arrows: single doors, not a pass for everything.
 const DEV_ARROWS: &[(&str, &[&str])] = &[
+    // The decisions in a released backup are replayed.
+    ("tidegate-backup", &["tidegate-kernel"]),
     // Load reports are told by the names that the translation gave out: its test asks for both.
     ("tidegate-controller", &["tidegate-config", "tidegate-translate"]),
     ("tidegate-it", &["*"]),
