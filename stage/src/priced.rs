@@ -154,7 +154,8 @@ pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a 
         );
     }
     let servers = ControlPlane::Alone;
-    let options = Options { runs, servers, loopback: true, anchor: false, links: None, rate: RATE, ..usual.clone() };
+    let rate = if name == PAYROLL_KUBERNETES { payroll::RATE } else { RATE };
+    let options = Options { runs, servers, loopback: true, anchor: false, links: None, rate, ..usual.clone() };
     let mut cast = Cast::prepare(options, shipped.clone(), timeline)?;
     let clusters =
         if name == PAYROLL_KUBERNETES { payroll::start_clusters(&mut cast, timeline).await? } else { vec![] };

@@ -22,6 +22,10 @@ const PLACES: &str = include_str!("../../../config/examples/payroll-kubernetes/p
 const SERVICE: &str = include_str!("../../../config/examples/payroll-kubernetes/service.yaml");
 const KUBERNETES: &str = include_str!("../../../config/examples/payroll-kubernetes/kubernetes.yaml");
 
+/// Requests per second and proxy. Less than the declared demand, which sizes the pods: the three control planes need
+/// much of a small machine, and late answers would look like failing regions.
+pub(crate) const RATE: u64 = 30;
+
 const VIRGINIA: &str = "aws-us-1";
 const NETHERLANDS: &str = "gcp-nl-1";
 const BELGIUM: &str = "gcp-be-1";
@@ -45,7 +49,7 @@ pub(crate) fn fleet() -> Result<Shipped> {
     let files = [("places.yaml", PLACES), ("service.yaml", SERVICE), ("kubernetes.yaml", KUBERNETES)];
     let mut shipped = fleet_dir::example_with(&files)?;
     shipped.policy.push(("kubernetes.yaml".to_owned(), KUBERNETES.to_owned()));
-    Ok(shipped)
+    Ok(Shipped { keep_demand: true, ..shipped })
 }
 
 pub(crate) fn steps() -> Vec<Step> {

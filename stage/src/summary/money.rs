@@ -6,7 +6,7 @@ use crate::clock::ms_between;
 use crate::priced::{BELGIUM, CLASS, POOL};
 use crate::raw::{Served, ServerLine};
 use crate::shape::{Money, Storm};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Over so long a load is counted.
 const SPAN_NS: u64 = 5_000_000_000;
@@ -45,8 +45,11 @@ impl Run {
         if moving.is_empty() {
             return None;
         }
-        m.left_at_azure =
-            self.served_in(POOL, end.saturating_sub(SPAN_NS), end).filter(|s| s.class == "eu").count() as u64;
+        // A retry after a slow try may go to any permitted region, whatever its weight. Such a request is late.
+        let late = self.sent.iter().filter(|s| s.t_done_ns.saturating_sub(s.t_sched_ns) > super::LATE_NS);
+        let late: BTreeSet<&str> = late.map(|s| s.id.as_str()).collect();
+        let at_azure = self.served_in(POOL, end.saturating_sub(SPAN_NS), end);
+        m.left_at_azure = at_azure.filter(|s| s.class == "eu" && !late.contains(s.id.as_str())).count() as u64;
         for served in self.served_in(BELGIUM, 0, u64::MAX) {
             *if served.class == "open" { &mut m.belgium_open } else { &mut m.belgium_others } += 1;
         }
