@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_identity::{Identity, explained};
-use tidegate_kubernetes::Client;
+use tidegate_kubernetes::{ApiHealth, Client};
 use tidegate_proto::v1::ClusterReport;
 use tidegate_proto::v1::cluster_agents_client::ClusterAgentsClient;
 use tokio::sync::{mpsc, watch};
@@ -57,7 +57,16 @@ impl Link {
         }
     }
 
+    /// Waits until the API's health meets `condition`, and returns the cluster's ID.
+    async fn cluster_id_when(&self, condition: impl Fn(&ApiHealth) -> bool) -> String {
+        while !condition(&self.client.health()) {
+            sleep(RETRY_MIN).await;
+        }
+        self.client.health().cluster_id.clone()
+    }
+
     async fn sync(&self) -> anyhow::Result<Infallible> {
+        let id = self.cluster_id_when(|health| health.answered.is_some() || !health.error.is_empty()).await;
         let endpoint = self.endpoint.clone().http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
         let connecting = tidegate_identity::connect(endpoint.keep_alive_while_idle(true), self.identity.as_deref());
         let channel = timeout(CONNECT_TIMEOUT, connecting).await.context("connecting")?.map_err(anyhow::Error::msg)?;
@@ -65,7 +74,8 @@ impl Link {
         let (reports, outgoing) = mpsc::channel(1);
         let (listed, listed_changes) = watch::channel(None);
         tokio::select! {
-            error = self.receive(channel, outgoing, listed) => error,
+            error = self.receive(channel, &id, outgoing, listed) => error,
+            _ = self.cluster_id_when(|health| health.cluster_id != id) => bail!("the cluster's ID must be sent again"),
             never = self.send(reports, listed_changes) => match never {},
         }
     }
@@ -73,11 +83,14 @@ impl Link {
     async fn receive(
         &self,
         channel: Channel,
+        cluster_id: &str,
         outgoing: mpsc::Receiver<ClusterReport>,
         listed: watch::Sender<Option<BTreeSet<Key>>>,
     ) -> anyhow::Result<Infallible> {
         let mut client = ClusterAgentsClient::new(channel).max_decoding_message_size(DESIRED_BYTES_MAX);
-        let mut states = client.sync(ReceiverStream::new(outgoing)).await?.into_inner();
+        let mut request = tonic::Request::new(ReceiverStream::new(outgoing));
+        request.metadata_mut().insert("tidegate-cluster-id", cluster_id.parse()?);
+        let mut states = client.sync(request).await?.into_inner();
         while let Some(state) = states.message().await? {
             let keys = state.workloads.iter().map(|w| (w.namespace.clone(), w.deployment.clone())).collect();
             if listed.send_replace(Some(keys)).is_none() {

@@ -38,7 +38,8 @@ pub(crate) fn file(name: &str, text: &str, raw: &mut Raw, sink: &mut Sink) {
 pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
     let mut documents = Vec::new();
     let (mut offset, mut current) = (0, String::new());
-    for (i, line) in text.lines().enumerate() {
+    // YAML also ends a line at a lone carriage return.
+    for (i, line) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
         let marker = line.get(..3).filter(|m| matches!(*m, "---" | "..."));
         let marker = marker.filter(|_| line[3..].is_empty() || line[3..].starts_with([' ', '\t']));
         if marker.is_some() {

@@ -77,6 +77,14 @@ fn same_deployment_name_in_other_clusters_is_another_workload() {
 }
 
 #[test]
+fn every_kind_of_line_ending_gives_the_same_fleet() {
+    for ending in ["\r\n", "\r"] {
+        let text = format!("# A comment first.\n{DOCUMENTS}").replace('\n', ending);
+        assert_eq!(load(&[(DOCUMENTS, &text)]).unwrap().fleet, load(&[]).unwrap().fleet);
+    }
+}
+
+#[test]
 fn port_is_a_name_or_a_number() {
     for (written, read) in [("80", "80"), ("\"80\"", "80"), ("http", "http")] {
         let fleet = load(&[("service: api", &format!("service: api, port: {written}"))]).unwrap().fleet;

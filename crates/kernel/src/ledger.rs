@@ -237,7 +237,9 @@ impl Ledger {
         let gain = |r: usize| self.row(split)[r].saturating_sub(row[r]);
         let placed: u16 = (0..g.regions).map(gain).sum();
         let real = (0..g.regions).any(|r| quantum(g, split) * Load::from(gain(r)) > noise[r]);
-        (placed == loose || placed >= WORTH_FILLING) && (real || quantum(g, split) == 0)
+        // Pods are sized to fit their load exactly, so what rounding has shed must be admitted too.
+        let completes = placed == loose && g.backends.placement(g.backend_of(split)).is_some();
+        completes || ((placed == loose || placed >= WORTH_FILLING) && (real || quantum(g, split) == 0))
     }
     /// Per region: the room that rounding alone may leave: up to two basis points of every shed split there.
     pub(crate) fn noise(&self, g: &Ground) -> Vec<Load> {

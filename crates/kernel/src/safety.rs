@@ -64,8 +64,8 @@ fn vacate(g: &Ground, work: &mut Work, split: usize) {
         debug_assert_eq!(stranded, 0, "a fresh split stands nowhere");
         work.now.loose[split] = 10_000;
         work.touched[split] = true;
-        return;
     }
+    // A split that sheds everything still names a region, and that must not be a lost one either.
     for region in standing_regions(g, split) {
         if g.lawful(split, region) && !matches!(g.place(split, region).stand, Stand::Out | Stand::Cut) {
             continue;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const ID_RETRY_TICKS: u64 = 30;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -19,6 +20,8 @@ pub struct ConnectError(String);
 /// The outcome of the periodic check.
 #[derive(Debug, Clone, Default)]
 pub struct ApiHealth {
+    /// The UID of the namespace `kube-system`, which identifies the cluster; empty until it could be read.
+    pub cluster_id: String,
     /// The last successful check.
     pub answered: Option<Instant>,
     /// Why the latest check failed, with the fix; empty if it succeeded.
@@ -72,13 +75,20 @@ impl Client {
     pub async fn monitor(self) {
         let mut ticks = tokio::time::interval(CHECK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
+        for tick in 0_u64.. {
             ticks.tick().await;
             let before = self.health();
+            let id_due =
+                !before.error.is_empty() || (before.cluster_id.is_empty() && tick.is_multiple_of(ID_RETRY_TICKS));
             let health = match self.check().await {
-                Ok(()) => ApiHealth { answered: Some(Instant::now()), error: String::new() },
+                Ok(()) => {
+                    let id = if id_due { self.cluster_id().await } else { None };
+                    let cluster_id = id.unwrap_or_else(|| before.cluster_id.clone());
+                    ApiHealth { answered: Some(Instant::now()), error: String::new(), cluster_id }
+                }
                 Err(reason) => ApiHealth {
                     answered: before.answered,
+                    cluster_id: before.cluster_id.clone(),
                     error: format!("the Kubernetes API at {} {reason}", self.url),
                 },
             };
@@ -89,6 +99,13 @@ impl Client {
             }
             self.health.store(Arc::new(health));
         }
+    }
+
+    async fn cluster_id(&self) -> Option<String> {
+        let mut request = http::Request::new(Vec::new());
+        *request.uri_mut() = http::Uri::from_static("/api/v1/namespaces/kube-system");
+        let namespace: serde_json::Value = timeout(CHECK_TIMEOUT, self.kube.request(request)).await.ok()?.ok()?;
+        namespace["metadata"]["uid"].as_str().map(str::to_owned)
     }
 
     /// `/livez` covers etcd, which `/version` does not, and every authenticated user may read it.
@@ -105,7 +122,12 @@ impl Client {
             }),
             Ok(Err(error)) => {
                 let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-                Err(format!("is unreachable ({}): {REACH}", causes.last().unwrap_or(&error)))
+                let cause = causes.last().unwrap_or(&error).to_string();
+                let fix = match cause.contains("certificate") {
+                    true => "check the API server's certificate and the authority in the kubeconfig",
+                    false => REACH,
+                };
+                Err(format!("is unreachable ({cause}): {fix}"))
             }
             Err(_) => Err(format!("does not answer in time: {REACH}")),
         }

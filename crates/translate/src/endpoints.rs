@@ -38,11 +38,13 @@ const OVERPROVISIONING: u32 = 140;
 /// The one category of `drop_overloads`: Envoy takes no second.
 const SHED: &str = "shed";
 
+/// The addresses of a discovered pool, and whether they are a gateway's.
+type Pool = (Arc<PoolAddresses>, bool);
+
 /// Endpoints that may be listed, by service and region: built once, used by every group.
 pub(crate) struct Places {
     by_place: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>>,
-    /// The discovered pools of each class, and whether each is behind a gateway.
-    pools: BTreeMap<(ClassIx, RegionIx), Vec<(Arc<PoolAddresses>, bool)>>,
+    pools: BTreeMap<(ClassIx, RegionIx), Vec<Pool>>,
     /// By region: the metadata of its endpoints.
     metadata: Vec<Option<Metadata>>,
     localities: Vec<Option<Metadata>>,

@@ -15,8 +15,9 @@ pub(crate) use service::Agents;
 
 use crate::clock;
 use dashmap::DashMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_controller::{AddressSet, ClusterUpdate, Model};
 use tidegate_domain::{DeploymentName, Discovered, Millis, Mono, Name, PoolKey, PoolObservation};
 use tidegate_proto::v1::{ClusterReport, FreeCapacity, WorkloadReport};
@@ -27,6 +28,8 @@ use wire::ReportError;
 const WORKLOADS_MAX: usize = 20_000;
 /// The most addresses that one workload may have in one cluster.
 const ADDRESSES_MAX: usize = 200_000;
+/// A name stays bound to its Kubernetes cluster for this long after its agent has left.
+const ID_KEPT: Millis = Millis(600_000);
 
 /// The agent of one cluster, as this server knows it.
 #[derive(Debug, Clone, Default)]
@@ -55,6 +58,8 @@ struct Pool {
 pub(crate) struct Discovery {
     pools: DashMap<PoolKey, Pool>,
     agents: DashMap<Name, Agent>,
+    /// The Kubernetes cluster that each name is bound to. One lock, so that two agents cannot bind the same.
+    ids: Mutex<BTreeMap<Name, String>>,
     streams: AtomicU64,
     /// Addresses have changed since the last [`Self::addresses`].
     dirty: AtomicBool,
@@ -115,11 +120,31 @@ impl Discovery {
         });
     }
 
+    /// Binds a name to the Kubernetes cluster `id`. An agent with the wrong name or kubeconfig would otherwise start
+    /// one country's pods in another. An agent that cannot read its ID is admitted.
+    fn identify(&self, cluster: &Name, id: &str, now: Mono) -> Result<(), String> {
+        if id.is_empty() {
+            return Ok(());
+        }
+        let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+        ids.retain(|name, _| self.agent(name).closed.is_none_or(|at| now.since(at) < ID_KEPT));
+        let cause = match ids.iter().find(|(name, bound)| (*name == cluster) != (*bound == id)) {
+            Some((name, _)) if name == cluster => format!("`{name}` is the name of another Kubernetes cluster"),
+            Some((name, _)) => format!("this Kubernetes cluster is already known as `{name}`"),
+            None => {
+                ids.insert(cluster.clone(), id.to_owned());
+                return Ok(());
+            }
+        };
+        Err(format!(
+            "{cause}; check --cluster and --kubeconfig. A name is free ten minutes after its agent has stopped"
+        ))
+    }
+
     /// Registers a new stream of `cluster` and returns its number. Forgets the pools that `model` does not have.
     fn open(&self, cluster: &Name, model: &Model) -> u64 {
         let stream = self.streams.fetch_add(1, Ordering::Relaxed) + 1;
-        let configured: std::collections::BTreeSet<PoolKey> =
-            model.fleet.pools().map(|(p, _)| model.fleet.pool_key(p)).collect();
+        let configured: BTreeSet<PoolKey> = model.fleet.pools().map(|(p, _)| model.fleet.pool_key(p)).collect();
         let mut agent = self.agents.entry(cluster.clone()).or_default();
         self.pools.retain(|key, _| key.0 != *cluster || configured.contains(key));
         *agent = Agent { stream, connected: true, ..Agent::default() };

@@ -38,6 +38,7 @@ impl ClusterAgents for Agents {
     async fn sync(&self, request: Request<Streaming<ClusterReport>>) -> Result<Response<Self::SyncStream>, Status> {
         let identity = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.clone());
         expect(identity.as_deref(), Part::Cluster, None).map_err(Status::permission_denied)?;
+        let id = request.metadata().get("tidegate-cluster-id").and_then(|id| id.to_str().ok()).map(printable);
         let mut reports = request.into_inner();
         let first = reports.message().await?.ok_or_else(|| Status::invalid_argument("the stream has no report"))?;
         let cluster =
@@ -48,6 +49,9 @@ impl ClusterAgents for Agents {
         let current = model.borrow().clone().ok_or_else(|| Status::unavailable("the server is starting"))?;
         desired_state(&current, &cluster).ok_or_else(|| unknown(&current, &cluster))?;
         model.mark_changed();
+        self.discovery
+            .identify(&cluster, &id.unwrap_or_default(), crate::clock::mono())
+            .map_err(Status::already_exists)?;
         let stream = self.discovery.open(&cluster, &current);
         tracing::info!(%cluster, "cluster agent connected");
         let session = Session { agents: self.clone(), cluster, stream, reports, model, sent: None };

@@ -81,6 +81,19 @@ fn saved_addresses_replace_reported_ones_only_after_the_agent_has_left() {
 }
 
 #[test]
+fn one_name_is_one_kubernetes_cluster() {
+    let (discovery, other, now) = (connected(), Name::new("two").unwrap(), clock::mono());
+    discovery.identify(&cluster(), "a", now).unwrap();
+    discovery.close(&cluster(), 2);
+    assert!(discovery.identify(&cluster(), "b", now).unwrap_err().contains("the name of another Kubernetes cluster"));
+    assert!(discovery.identify(&other, "a", now).unwrap_err().contains("already known as `one`"));
+    for (name, id) in [(cluster(), "a"), (cluster(), ""), (other, "b")] {
+        assert_eq!(discovery.identify(&name, id, now), Ok(()));
+    }
+    assert_eq!(discovery.identify(&cluster(), "rebuilt", now + ID_KEPT + ID_KEPT), Ok(()));
+}
+
+#[test]
 fn text_from_a_cluster_loses_its_control_characters() {
     let problems = vec![WorkloadProblem { message: "a\x1b[2J\nb".to_owned(), ..WorkloadProblem::default() }];
     let update = connected().apply(&cluster(), 2, report(vec![WorkloadReport { problems, ..workload("api", &[]) }]));

@@ -32,13 +32,16 @@ pub(super) struct Needs {
     pub(super) pools: Vec<Need>,
     /// By placement.
     pub(super) workloads: Vec<Situation>,
+    /// By cell: the loss of a provider or region would displace more than fits there and in the other regions.
+    pub(super) standby_short: Vec<bool>,
 }
 
 impl Needs {
     pub(super) fn of(g: &Ground, plan: &Plan, goal: &Plan) -> Self {
         let kubernetes = &g.q.fleet.kubernetes;
-        let mut needs = Self { pools: vec![Need::default(); kubernetes.pools.len()], workloads: Vec::new() };
-        let (now, later, standby) = (g.pod_loads(plan), g.pod_loads(goal), standby::loads(g, goal));
+        let (now, later, (standby, standby_short)) = (g.pod_loads(plan), g.pod_loads(goal), standby::loads(g, goal));
+        let pools = vec![Need::default(); kubernetes.pools.len()];
+        let mut needs = Self { pools, workloads: Vec::new(), standby_short };
         for (i, placement) in kubernetes.placements.iter().enumerate() {
             let index = PlacementIx::from(i);
             if let WorkloadRole::Worker { replicas, safe_to_run_twice } = placement.role {

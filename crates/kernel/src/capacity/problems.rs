@@ -4,7 +4,7 @@ use super::need::Needs;
 use super::scale::Sizer;
 use super::supply::Ceiling;
 use crate::place::Ground;
-use tidegate_domain::{Alarm, Cluster, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind};
+use tidegate_domain::{Alarm, Cluster, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind, WorkloadRole};
 
 /// A cluster raises an alarm once it has been unreachable for this long; a restart of its agent takes less.
 const UNREACHABLE_ALARM: Millis = Millis(15_000);
@@ -14,7 +14,10 @@ pub(super) fn alarms(g: &Ground, needs: &Needs, sizer: &Sizer) -> Vec<Alarm> {
     let clusters =
         clusters.map(|(i, c)| Alarm::ClusterUnreachable { cluster: i.into(), api_error: c.api_error.clone() });
     let pools = g.q.fleet.pools().flat_map(|(pool, _)| {
-        problems(g, needs, sizer, pool).into_iter().map(move |problem| Alarm::Workload { pool, problem })
+        problems(g, needs, sizer, pool)
+            .into_iter()
+            .chain(unplaced(g, needs, pool))
+            .map(move |problem| Alarm::Workload { pool, problem })
     });
     clusters.chain(pools).collect()
 }
@@ -80,10 +83,6 @@ fn problems(g: &Ground, needs: &Needs, sizer: &Sizer, pool: PoolIx) -> Vec<PoolP
         let (kind, fix) = ceiling_fix(supply.ceiling, cluster, namespace);
         add(kind, format!("Deployment {deployment} needs more pods than it can have: {fix}"));
     }
-    if placement.per_pod().is_none() && situation.out_of_capacity && supply.fixed.is_none() {
-        let fix = "Add capacity, or restore a drained cluster";
-        add(ProblemKind::Unplaced, format!("not all replicas of Deployment {deployment} can be placed. {fix}"));
-    }
     found.extend(observed.problems.iter().filter(|p| p.kind != ProblemKind::Warning).cloned());
     found
 }
@@ -100,4 +99,42 @@ fn ceiling_fix(ceiling: Ceiling, cluster: &Cluster, namespace: &str) -> (Problem
             (ProblemKind::Unschedulable, fix.to_owned())
         }
     }
+}
+
+/// Replicas that should run and do not: those of a worker, and standby.
+fn unplaced(g: &Ground, needs: &Needs, pool: PoolIx) -> Option<PoolProblem> {
+    let (fleet, supply, index) =
+        (g.q.fleet, &g.pods.supply[pool.at()], g.q.fleet.kubernetes.pools[pool.at()].placement);
+    let (placement, situation) = (fleet.placement_of(pool), needs.workloads[index.at()]);
+    let changed = g.q.state.pools.get(pool.at()).and_then(|memory| memory.changed);
+    let (deployment, overdue) =
+        (&placement.deployment, changed.is_some_and(|at| g.q.now >= at + placement.ready_timeout));
+    let message = match (&placement.role, supply.fixed) {
+        (WorkloadRole::Worker { .. }, None) if situation.out_of_capacity => {
+            format!(
+                "not all replicas of Deployment {deployment} can be placed. Add capacity, or restore a drained cluster"
+            )
+        }
+        (WorkloadRole::Worker { safe_to_run_twice: false, .. }, Some(PoolStatus::Down)) if supply.claimed > 0 => {
+            format!(
+                "the replicas of Deployment {deployment} may still run there, so none is started elsewhere. Once you know that they have stopped, list only the other clusters in the Placement's `clusters`"
+            )
+        }
+        (WorkloadRole::Worker { safe_to_run_twice: false, .. }, None)
+            if overdue && supply.observed.running > supply.claimed =>
+        {
+            format!(
+                "pods of Deployment {deployment} have not ended, and their replacements wait for that. Check `kubectl get pods`"
+            )
+        }
+        (WorkloadRole::Server { .. }, None)
+            if needs.standby_short[g.pod_cell(index, fleet.cluster_of(pool).region)] && !situation.out_of_capacity =>
+        {
+            format!(
+                "Deployment {deployment} cannot grow enough to take over in an outage, so its standby falls short. Add nodes, or raise `podsMax`, the quota or the region's `capacity`"
+            )
+        }
+        (WorkloadRole::Worker { .. } | WorkloadRole::Server { .. }, _) => return None,
+    };
+    Some(PoolProblem { kind: ProblemKind::Unplaced, message })
 }

@@ -173,7 +173,7 @@ impl<'a> Sizer<'a> {
         let since = self.memory[pool.at()].surplus_since.take().unwrap_or(now);
         if supply.stalled && wanted > supply.observed.ready {
             // Only pods that never became ready go. They stay while nothing else can take the load.
-            if !need.short && !(situation.unserved && situation.out_of_capacity) {
+            if !(need.short || (situation.unserved && situation.out_of_capacity)) {
                 self.wanted[pool.at()] = Some(floor.max(self.memory[pool.at()].established).min(wanted));
             }
             return PoolStatus::Stalled;

@@ -6,13 +6,17 @@ use tidegate_domain::{Bps, MoveKind, PlacementIx, Plan, RegionIx, WorkloadRole};
 
 const OUTAGE: Pass = Pass { kind: MoveKind::Safety, capped: false, to: Receivers::Fit };
 
-/// By cell: the load for which standby pods are kept, on top of `goal`.
-pub(super) fn loads(g: &Ground, goal: &Plan) -> Vec<Load> {
+/// A loss that leaves at most this many basis points unplaced counts as covered: the rest is rounding.
+const ROUNDING: u16 = 100;
+
+/// By cell: the load for which standby pods are kept, on top of `goal`, and whether a loss needs more than fits there.
+pub(super) fn loads(g: &Ground, goal: &Plan) -> (Vec<Load>, Vec<bool>) {
     let fleet = g.q.fleet;
     let mut most = vec![0; fleet.kubernetes.placements.len() * g.regions];
+    let mut full = vec![false; most.len()];
     let splits: Vec<(usize, PlacementIx, Bps)> = g.sequence.iter().filter_map(|s| covered(g, *s)).collect();
     if splits.is_empty() {
-        return most;
+        return (most, full);
     }
     let base = ledger::of_plan(g, Some(goal)).0;
     let regions = || (0..g.regions).map(RegionIx::from);
@@ -29,17 +33,18 @@ pub(super) fn loads(g: &Ground, goal: &Plan) -> Vec<Load> {
             if left == 0 || (only.is_some() && survivors.clone().any(elsewhere)) {
                 continue;
             }
-            for region in survivors {
+            for region in survivors.clone() {
                 let fits = after.room(g, split, region, left);
                 after.put(g, split, region, fits);
                 left -= fits;
                 let load = quantum(g, split) * Load::from(fits) * Load::from(standby.get()) / 10_000;
                 received[g.pod_cell(placement, region)] += load;
             }
+            survivors.for_each(|region| full[g.pod_cell(placement, region)] |= left > ROUNDING);
         }
         most.iter_mut().zip(received).for_each(|(most, received)| *most = received.max(*most));
     }
-    most
+    (most, full)
 }
 
 /// The split with its placement and standby share, if it has one.

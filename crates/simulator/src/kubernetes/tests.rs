@@ -242,7 +242,8 @@ fn quota_sends_the_rest_to_the_next_cluster() {
 
 #[test]
 fn silent_agent_and_lost_readiness_move_and_delete_nothing() {
-    let faults: [(fn(&mut World), &str); 2] = [
+    type Fault = fn(&mut World);
+    let faults: [(Fault, &str); 2] = [
         (|w| w.agent_down("aws-de", true), "cluster aws-de is unreachable"),
         (|w| w.of("eu", "aws-de").readiness_lost = true, "no ready pod of Deployment shop/eu"),
     ];
@@ -448,6 +449,55 @@ fn narrowing_keeps_keda_paused_in_an_empty_cluster() {
     let (fleet, plan) = world.applied.as_ref().unwrap();
     let (pool, _) = fleet.pools().find(|(pool, _)| fleet.pool_name(*pool) == "shop/eu in gcp-nl").unwrap();
     assert_eq!(plan.replicas_of(pool), Some(0));
+}
+
+#[test]
+fn loss_is_planned_while_no_other_cluster_can_start_a_pod() {
+    for from_the_start in [true, false] {
+        let mut checked = Checked(World::new(&[]).unwrap());
+        let world = &mut checked.0;
+        world.run(if from_the_start { 0 } else { 30 });
+        ["aws-de", "azure-nl", "gcp-nl", "gcp-be"].into_iter().for_each(|cluster| world.agent_down(cluster, true));
+        world.run(30);
+        let model = world.model();
+        let view = View { pods: (*model.pods).clone(), ..View::default() };
+        let input =
+            CycleInput { fleet: model.fleet, mask: model.mask, state: (*model.state).clone(), view, now: model.cycled };
+        let loss = tidegate_kernel::what_if(&input, &[Accused::Provider(0.into())]);
+        assert!(loss.plan.is_some(), "{:?}", loss.gaps);
+        world.set_provider_down("aws", true);
+        world.run(10);
+        assert_eq!(world.model().refused, 0);
+    }
+}
+
+#[test]
+fn rounding_sheds_nothing_where_pods_fit_the_demand_exactly() {
+    let mut checked = Checked(World::new(&[("edge: 400 rps", "edge: 30 rps")]).unwrap());
+    let world = &mut checked.0;
+    for (cluster, quota) in [("aws-de", 2), ("gcp-nl", 1), ("azure-nl", 0)] {
+        world.of("eu", cluster).quota = Some(quota);
+    }
+    world.run(20);
+    world.of("eu", "aws-de").quota = None;
+    world.run(20);
+    assert!(world.serves_everything(), "{}", world.alarms());
+}
+
+#[test]
+fn standby_that_does_not_fit_and_a_worker_that_is_not_replaced_raise_alarms() {
+    world!(world, &[(EU, "scaledBy: tidegate\n  standby: 30 %")]);
+    assert_eq!(world.alarms(), "");
+    ["gcp-nl", "azure-nl"].into_iter().for_each(|cluster| world.of("eu", cluster).quota = Some(12));
+    world.run(5);
+    assert!(world.alarms().contains("shop/eu in gcp-nl: Deployment shop/eu cannot grow enough"), "{}", world.alarms());
+    world.set_provider_down("aws", true);
+    world.run(10);
+    assert!(world.alarms().contains("mailer in aws-de: the replicas of Deployment shop/mailer may still run"));
+    world.of("mailer", "aws-de").scale(0);
+    world.reconfigure(&[("replicas: 6", "replicas: 6, clusters: [gcp-nl]")]).unwrap();
+    world.run(10);
+    assert_eq!(world.replicas("mailer")[2], 6);
 }
 
 #[test]
