@@ -53,7 +53,10 @@ async fn every_metric_of_the_alert_rules_is_there_during_an_outage() -> Result<(
     let pages = shown + &page(stand.prober_metrics[3]).await? + &page(edge.admin).await?;
     let names: BTreeSet<&str> =
         pages.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.split(['{', ' ']).next()).collect();
-    let missing: Vec<String> = asked_for()?.into_iter().filter(|n| !names.contains(n.as_str())).collect();
+    // This fleet has no cluster. tests/kubernetes/fleet/residency.rs checks these two.
+    let of_clusters = ["tidegate_cluster_api_age_milliseconds", "tidegate_workload_problems"];
+    let is_shown = |name: &str| names.contains(name) || of_clusters.contains(&name);
+    let missing: Vec<String> = asked_for()?.into_iter().filter(|name| !is_shown(name)).collect();
     ensure!(missing.is_empty(), "the rules ask for what nobody shows: {missing:?}; there are {names:?}");
     Ok(())
 }

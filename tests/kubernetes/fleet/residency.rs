@@ -16,6 +16,13 @@ pub(super) async fn stray_pods_get_an_alarm_and_no_traffic(fleet: &Fleet, cluste
     let forbidden = workload.deploy_with(clusters[B], &[deployment("api", 2)]).await?;
     let fix = "kubectl -n strays scale deployment api --replicas=0";
     workload.until_problem(B, "forbidden", &["Deployment strays/api has pods in NL", fix]).await?;
+    eventually(async || {
+        let page = fleet.stand.get("/metrics").await?;
+        let alarm = |line: &str| line.starts_with("tidegate_workload_problems{") && line.contains("kind=\"forbidden\"");
+        ensure!(page.lines().any(alarm) && page.contains("\ntidegate_cluster_api_age_milliseconds{"), "{page}");
+        Ok(())
+    })
+    .await?;
     workload.until("the stray pods are ready", |view| (view.pools[B].replicas, view.pools[B].ready) == (2, 2)).await?;
     workload
         .holds(REACTION_TIME, "they are left alone", |view| {
