@@ -4,7 +4,7 @@
 //! `cargo xtask bench plan [--json FILE]`; ends with 1 when a target of `targets.toml` is missed. Run by `cargo test` it
 //! does every step once, so that it cannot rot.
 
-#[path = "../crates/kernel/tests/support/mod.rs"]
+#[path = "../crates/planner/tests/planner/support/mod.rs"]
 mod support;
 
 use anyhow::{Context, Result};
@@ -16,13 +16,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use support::{all_well, allow_all, at, dead_providers, large, large_and_plain, payroll, provider, rps, view_of};
 use tidegate_config::{DEFAULT_POLICY, example_payroll, load_documents};
+use tidegate_controller::policy::Bundle;
 use tidegate_domain::{
     Books, Bps, Check, CycleInput, Economics, Figure, Fleet, Millis, PicoDollars, Pool, Quote, State, TargetState,
     View, Wall, Workload,
 };
-use tidegate_kernel::weigh::{Scene, weigh};
-use tidegate_kernel::{authorize, cycle};
-use tidegate_policy::Bundle;
+use tidegate_planner::weigh::{Scene, weigh};
+use tidegate_planner::{authorize, cycle};
 
 /// As in the server.
 #[global_allocator]

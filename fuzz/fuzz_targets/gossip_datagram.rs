@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    tidegate_gossip::fuzzing::datagram(data);
+    tidegate_detector::gossip::fuzzing::datagram(data);
 });

@@ -1,7 +1,7 @@
 //! Every decoder of records. The check is the one that the room's own tests run over the corpus.
 #![no_main]
 
-#[path = "../../crates/record/tests/corpus/mod.rs"]
+#[path = "../../crates/store/tests/store/record/corpus/mod.rs"]
 mod corpus;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    tidegate_peers::fuzzing::news(data);
+    xds_server::cluster::fuzzing::news(data);
 });

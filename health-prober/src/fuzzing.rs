@@ -6,8 +6,8 @@ use crate::probe::{Ask, status};
 use crate::targets::{checked, from_json, from_kept, to_keep};
 use prost::Message;
 use std::path::Path;
+use tidegate_detector::probe::Ended;
 use tidegate_domain::Check;
-use tidegate_prober::Ended;
 use tidegate_proto::v1;
 
 /// A list by the first byte: 0 from the wire, 1 the kept form, 2 JSON. What is taken is within its bounds, can be asked, and

@@ -1,7 +1,7 @@
 //! The first start of a prober that has a join token and no keyring yet: it asks a server for the keyring and keeps it.
 //!
 //! Owns the asking, server after server, and the file. What the token proves and how the keyring is sealed is
-//! `tidegate_gossip::join`'s. Refuses to touch a keyring that is there.
+//! `tidegate_detector::gossip::join`'s. Refuses to touch a keyring that is there.
 
 use crate::feed::Server;
 use crate::targets;
@@ -11,8 +11,8 @@ use ring::rand::{SecureRandom, SystemRandom};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
+use tidegate_detector::gossip::join::{Joining, NONCE_BYTES};
 use tidegate_domain::Name;
-use tidegate_gossip::join::{Joining, NONCE_BYTES};
 use tidegate_proto::v1::prober_feed_client::ProberFeedClient;
 use tonic::{Code, Status};
 

@@ -10,9 +10,9 @@ use prometheus::{
     TextEncoder,
 };
 use std::sync::Arc;
-use tidegate_gossip::shell::Snapshot;
+use tidegate_detector::gossip::shell::Snapshot;
+use tidegate_detector::probe::Asked;
 use tidegate_identity::Identity;
-use tidegate_prober::Asked;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -124,7 +124,7 @@ pub(crate) async fn serve(listener: TcpListener, shared: Shared) -> anyhow::Resu
 #[cfg(test)]
 mod tests {
     use super::Metrics;
-    use tidegate_gossip::shell::Snapshot;
+    use tidegate_detector::gossip::shell::Snapshot;
 
     #[test]
     fn the_page_shows_what_the_gossip_counts_each_time_anew() {

@@ -1,6 +1,6 @@
 //! The list of targets in a file and in the state folder.
 //!
-//! Owns the files' forms; the list's own checks are `tidegate_prober::List`'s. Refuses a kept copy that does not
+//! Owns the files' forms; the list's own checks are `tidegate_detector::probe::List`'s. Refuses a kept copy that does not
 //! match its hash.
 
 use prost::Message;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use tidegate_prober::{List, ListError, peers_left_out};
+use tidegate_detector::probe::{List, ListError, peers_left_out};
 use tidegate_proto::v1;
 
 /// Why a file gave no list. The list in use stays in use.

@@ -10,8 +10,8 @@ use axum::routing::get;
 use prometheus::{Encoder, IntCounter, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tidegate_failover::core::agent::Postgres;
 use tidegate_identity::Identity;
-use tidegate_promotion::agent::Postgres;
 use tokio::net::TcpListener;
 
 type Shared = (Arc<Desk>, Arc<Gate>, Option<Arc<Identity>>);

@@ -9,7 +9,7 @@ use tidegate_domain::{Millis, PicoDollars, Signal};
 use tidegate_e2e::process::{Process, program};
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Remote, Stand, until};
-use tidegate_signals::{Kind, fake::FakeFeeds};
+use tidegate_feeds::{Kind, fake::FakeFeeds};
 
 /// A hundred machines, 60 of them in `one/a` at first. Moving 20 costs $2.
 const PRICES: [(&str, &str, &str); 5] = [

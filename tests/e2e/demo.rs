@@ -26,7 +26,7 @@ async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Resu
     if envoy().is_none() {
         return left_out(NO_ENVOY);
     }
-    if !tidegate_stage::kubernetes::is_installed() {
+    if !tidegate_harness::kubernetes::is_installed() {
         return Ok(());
     }
     let row = play(&[]).await?;

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use std::fs;
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Backend, Stand, until};
-use tidegate_stage::disk::SmallDisk;
+use tidegate_harness::disk::SmallDisk;
 
 const MEBIBYTE: u64 = 1024 * 1024;
 

@@ -12,7 +12,7 @@ use tidegate_domain::{Millis, Mono};
 use tidegate_e2e::parts::alone;
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Remote, Stand, until};
-use tidegate_stage::etcd::Guard;
+use tidegate_harness::etcd::Guard;
 use tidegate_store::conformance::{Around, CHECKS};
 use tidegate_store::{Embedded, HealthMode, Op, Options, Reason, Store, StoreError, Txn, Urgency};
 use tidegate_store_etcd::{Access, Etcd, Place};

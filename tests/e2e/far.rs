@@ -8,7 +8,7 @@ use tidegate_e2e::parts::alone;
 use tidegate_e2e::process::envoy;
 use tidegate_e2e::{NO_ENVOY, left_out, played};
 
-const MATRIX: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/simulator/scenarios/latency/invented.csv");
+const MATRIX: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/simulator/scenarios/latency/invented.csv");
 const LIMIT: Duration = Duration::from_secs(180);
 
 /// The longest round trip of the matrix, in milliseconds.

@@ -3,6 +3,7 @@
 mod backup;
 mod clocks;
 mod cost;
+mod databases;
 mod demo;
 mod disk;
 mod edge;
@@ -10,6 +11,7 @@ mod etcd;
 mod etcd_faults;
 mod far;
 mod kills;
+mod kubernetes;
 mod linear;
 mod metrics;
 mod outlier;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tidegate_e2e::parts::{Chance, alone};
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{left_out, until};
-use tidegate_stage::etcd::{Apart, Cut};
+use tidegate_harness::etcd::{Apart, Cut};
 use tidegate_store::{Changed, Condition, Held, Op, Store, StoreError, Txn};
 use tidegate_store_etcd::{Etcd, Place};
 

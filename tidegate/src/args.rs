@@ -204,7 +204,7 @@ pub(crate) enum Verb {
     #[command(subcommand)]
     Config(ConfigVerb),
     /// Replays traces under a policy, beside simpler rules and the best in hindsight.
-    Backtest(crate::backtest::Backtest),
+    Backtest(crate::backtest::command::Backtest),
     /// Policy: check, test, diff.
     #[command(subcommand)]
     Policy(PolicyVerb),
@@ -213,7 +213,7 @@ pub(crate) enum Verb {
     Bootstrap(BootstrapVerb),
     /// Databases that Patroni runs.
     #[command(subcommand)]
-    Patroni(crate::patroni::PatroniVerb),
+    Patroni(crate::patroni::command::PatroniVerb),
     /// Certificates for people without a PKI of their own.
     #[command(subcommand)]
     Pki(PkiVerb),
@@ -451,7 +451,7 @@ pub(crate) enum PolicyVerb {
         run: Option<String>,
     },
     /// Which permissions widen from one policy to another, and which decisions of a month differ.
-    Diff(crate::backtest::PolicyDiff),
+    Diff(crate::backtest::command::PolicyDiff),
 }
 
 #[derive(Debug, Subcommand)]

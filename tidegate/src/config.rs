@@ -12,10 +12,10 @@ use serde::Serialize;
 use std::path::Path;
 use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
 use tidegate_config::{Fault, Faults, Loaded, Severity, json_schema, load_dir};
+use tidegate_controller::policy::Bundle;
 use tidegate_domain::{Fleet, Mask};
-use tidegate_kernel::health::tellable;
-use tidegate_kernel::{contingencies, gaps, single_losses};
-use tidegate_policy::Bundle;
+use tidegate_planner::health::tellable;
+use tidegate_planner::{contingencies, gaps, single_losses};
 
 /// A directory that passed every check, or all its faults.
 pub(crate) fn load(dir: &Path) -> Result<Loaded, Failure> {
@@ -154,7 +154,8 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
     };
     let fleet = &loaded.fleet;
     let outcome = bundle(&loaded)?.mask(fleet, None);
-    let fault = |f: &tidegate_policy::EvaluationFault| format!("policy for {} to {}: {}", f.class, f.place, f.what);
+    let fault =
+        |f: &tidegate_controller::policy::EvaluationFault| format!("policy for {} to {}: {}", f.class, f.place, f.what);
     let checked = Checked {
         api_version: tidegate_api::VERSION,
         ok: outcome.faults.is_empty(),

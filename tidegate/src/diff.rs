@@ -11,7 +11,7 @@ use std::path::Path;
 use tidegate_api::{SplitLine, words};
 use tidegate_config::{Change, Loaded, compare, guard};
 use tidegate_domain::Mask;
-use tidegate_kernel::contingencies;
+use tidegate_planner::contingencies;
 
 /// For programs.
 #[derive(Debug, Serialize)]
@@ -73,7 +73,7 @@ pub(crate) fn between(old: &Loaded, new: &Loaded) -> Result<Diff, Failure> {
     let change = compare(&old.fleet, &new.fleet);
     let policies = [bundle(old)?, bundle(new)?].map(|b| hex(&b.hash()));
     let same = change.same && policies[0] == policies[1];
-    let lifted = tidegate_policy::lifted((&old.fleet, &mask(old)?), (&new.fleet, &mask(new)?));
+    let lifted = tidegate_controller::policy::lifted((&old.fleet, &mask(old)?), (&new.fleet, &mask(new)?));
     Ok(Diff {
         api_version: tidegate_api::VERSION,
         same,

@@ -9,7 +9,7 @@ use clap::{Subcommand, ValueEnum};
 use futures::future::{join_all, try_join_all};
 use std::time::Duration;
 use tidegate_api::{Done, Members, NoticeRequest, VERSION};
-use tidegate_signals::{Feed, Feeds, Kind};
+use tidegate_feeds::{Feed, Feeds, Kind};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 

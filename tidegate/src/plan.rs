@@ -11,7 +11,7 @@ use crate::ui::{percent, state, table};
 use std::path::Path;
 use tidegate_api::{CostOutlook, PodStartLine, SplitLine, WhatIf, words};
 use tidegate_domain::{Accused, Fleet, Name, RegionName};
-use tidegate_kernel::contingencies;
+use tidegate_planner::contingencies;
 
 /// Checked here, and read by the server.
 pub(crate) fn price(text: &str) -> Result<String, String> {

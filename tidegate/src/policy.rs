@@ -7,7 +7,7 @@ use crate::show;
 use crate::ui::out;
 use crate::ui::state;
 use serde::Serialize;
-use tidegate_policy::{Bundle, run_tests};
+use tidegate_controller::policy::{Bundle, run_tests};
 
 #[derive(Debug, Serialize)]
 struct Checked {
@@ -29,11 +29,13 @@ fn kind(word: &str) -> String {
 pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
     let dir = match verb {
         PolicyVerb::Check { dir } => dir,
-        PolicyVerb::Test { path, run } => return crate::backtest::test(out, path, run.as_deref().unwrap_or_default()),
-        PolicyVerb::Diff(wish) => return crate::backtest::diff(out, wish),
+        PolicyVerb::Test { path, run } => {
+            return crate::backtest::command::test(out, path, run.as_deref().unwrap_or_default());
+        }
+        PolicyVerb::Diff(wish) => return crate::backtest::command::diff(out, wish),
     };
     let loaded = load(dir)?;
-    let mend = |e: tidegate_policy::PolicyError| {
+    let mend = |e: tidegate_controller::policy::PolicyError| {
         Failure::new(format!("TG-2004 {e}"), "mend the policy; `tidegate explain TG-2004`").with_code(4)
     };
     let bundle = Bundle::compile(loaded.policy.clone()).map_err(mend)?;

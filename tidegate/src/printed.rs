@@ -16,7 +16,8 @@ const PLACES: &[&str] = &[
     "config/examples",
     "tidegate/src",
     "xds-server/src",
-    "stage/src",
+    "tests/harness/src",
+    "tests/simulator/src",
     "crates",
 ];
 

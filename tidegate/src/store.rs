@@ -10,7 +10,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{BufReader, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use tidegate_record::{BackupError, BackupPart, BackupReader};
+use tidegate_store::record::{BackupError, BackupPart, BackupReader};
 
 /// What is in a backup.
 #[derive(Debug, Serialize)]

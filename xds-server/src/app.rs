@@ -1,5 +1,9 @@
 //! What the loop and the API share: immutable pictures, channels, and the tickets of people who wait.
 
+use crate::alerting::Paging;
+use crate::cluster::{Events, Home, Names, Peers, refusal};
+use crate::cost::Market;
+use crate::databases::Databases;
 use crate::discovery::Discovery;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
@@ -11,14 +15,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::tokens::Tokens;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Answer, Ask, Candidate, Denial, Input, Model, Ticket};
-use tidegate_driven::Databases;
-use tidegate_gossip::join::Invitations;
+use tidegate_detector::gossip::join::Invitations;
 use tidegate_identity::Identity;
-use tidegate_market::Market;
-use tidegate_paging::Paging;
-use tidegate_peers::{Events, Home, Names, Peers, refusal};
-use tidegate_record::Entry;
 use tidegate_store::Store;
+use tidegate_store::record::Entry;
 use tidegate_translate::names::Addresses;
 use tidegate_xds::server::Engine;
 use tokio::sync::{mpsc, oneshot};
@@ -31,7 +31,7 @@ pub(crate) struct App {
     /// This server's certificates; none: it speaks plain text.
     pub(crate) identity: Option<Arc<Identity>>,
     pub(crate) model: ArcSwapOption<Model>,
-    pub(crate) gossip: ArcSwap<tidegate_gossip::shell::Snapshot>,
+    pub(crate) gossip: ArcSwap<tidegate_detector::gossip::shell::Snapshot>,
     pub(crate) engine: Engine,
     pub(crate) store: Arc<dyn Store>,
     /// This server among those that share the store, and the edges of all.

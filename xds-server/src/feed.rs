@@ -2,6 +2,7 @@
 
 use crate::app::App;
 use crate::clock;
+use crate::cluster::Greetings;
 use anyhow::Context;
 use futures::Stream;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -11,11 +12,10 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tidegate_controller::Input;
+use tidegate_detector::gossip::KeyFile;
+use tidegate_detector::gossip::join::{Invitations, TOKEN_BYTES};
 use tidegate_domain::{Discovered, Fleet, Millis, Name, VantageIx};
-use tidegate_gossip::KeyFile;
-use tidegate_gossip::join::{Invitations, TOKEN_BYTES};
 use tidegate_identity::{Part, expect};
-use tidegate_peers::Greetings;
 use tidegate_proto::v1::prober_feed_server::ProberFeed;
 use tidegate_proto::v1::{Greeted, Greeting, JoinReply, JoinRequest, TargetList, WatchTargets};
 use tidegate_xds::server::PeerInfo;
@@ -151,8 +151,13 @@ impl ProberFeed for Feed {
 /// The list as `vantage` gets it.
 fn list(fleet: &Fleet, vantage: &str, servers: &[String], discovered: &Discovered) -> TargetList {
     let me = fleet.vantages.iter().position(|v| v.name.as_str() == vantage).map(VantageIx::from);
-    let (regions, apis) = me.map_or_else(Default::default, |me| tidegate_kernel::health::duties(fleet, me));
-    tidegate_prober::handout(fleet, &tidegate_prober::Assignment { regions, apis }, servers, discovered)
+    let (regions, apis) = me.map_or_else(Default::default, |me| tidegate_planner::health::duties(fleet, me));
+    tidegate_detector::probe::handout(
+        fleet,
+        &tidegate_detector::probe::Assignment { regions, apis },
+        servers,
+        discovered,
+    )
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! What the server is started with.
 
+use crate::cluster::Me;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Parser, Subcommand, ValueEnum};
 use std::net::SocketAddr;
@@ -7,7 +8,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_api::tokens::Role;
 use tidegate_identity::{Access, Identity};
-use tidegate_peers::Me;
 
 #[derive(Debug, Parser)]
 #[command(name = "xds-server", version, about = "Decides and publishes where traffic goes")]
@@ -66,7 +66,7 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "DIR")]
     pub(crate) databases: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) market: tidegate_market::Flags,
+    pub(crate) market: crate::cost::Flags,
     /// Token file, mode 0600: a line each, written by `xds-server token`.
     #[arg(long)]
     pub(crate) tokens: Option<PathBuf>,
@@ -95,7 +95,7 @@ pub(crate) struct Serve {
     #[command(flatten)]
     pub(crate) tls: Access,
     #[command(flatten)]
-    pub(crate) paging: tidegate_paging::Access,
+    pub(crate) paging: crate::alerting::Access,
     /// With certificates: take plain text too, while a fleet changes over. Beyond loopback that needs
     /// --insecure-plaintext.
     #[arg(long)]

@@ -1,76 +1,9 @@
-//! `xds-server`: decides where traffic goes and publishes it to edges by xDS.
-//!
-//! Owns sockets, flags and wiring. Everything that decides is in the libraries: the loop here only turns what happens
-//! into inputs of `tidegate-controller` and runs its effects.
+//! The `xds-server` executable.
 
-mod admission;
-mod app;
-mod clock;
-mod discovery;
-mod feed;
-mod flags;
-mod http;
-mod metrics;
-mod run;
-mod senses;
-mod start;
-
-use anyhow::{Context, Result};
-use clap::Parser;
-use flags::{Cli, LogFormat, Verb};
-use ring::rand::{SecureRandom, SystemRandom};
-use std::io::IsTerminal;
-use tidegate_api::tokens;
-use tidegate_domain::Millis;
-
-/// The system's gives a large fleet's tables back after every cycle, and faults them in again.
+/// The system allocator returns a large fleet's tables to the kernel after every cycle, and faults them in again.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn main() -> Result<()> {
-    // One crypto provider for the whole program.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let cli = Cli::parse();
-    match cli.verb {
-        Some(Verb::Openapi) => {
-            println!("{}", serde_json::to_string_pretty(&http::openapi())?);
-            Ok(())
-        }
-        Some(Verb::Token { subject, role, days }) => {
-            let until = days.map(|d| clock::wall() + Millis(u64::from(d) * 86_400_000));
-            let (token, line) = tokens::new_token(&subject, role, until).map_err(anyhow::Error::msg)?;
-            println!("{line}");
-            eprintln!("the token, shown once: {token}\nput the line above into the server's token file");
-            Ok(())
-        }
-        Some(Verb::Key) => {
-            let mut key = [0_u8; 32];
-            SystemRandom::new().fill(&mut key).ok().context("the system gives no randomness")?;
-            println!("{}", tokens::hex(&key));
-            Ok(())
-        }
-        None => {
-            log_to_stderr(cli.serve.log_format);
-            let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-            match cli.serve.restore.clone() {
-                Some(backup) => runtime.block_on(start::restore(cli.serve, backup)),
-                None => runtime.block_on(run::serve(cli.serve)),
-            }
-        }
-    }
+fn main() -> anyhow::Result<()> {
+    xds_server::main()
 }
-
-fn log_to_stderr(format: LogFormat) {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("TIDEGATE_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info"));
-    // A log file or a journal has no use for colours.
-    let colours = std::io::stderr().is_terminal();
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours).with_writer(std::io::stderr);
-    match format {
-        LogFormat::Text => log.init(),
-        LogFormat::Json => log.json().init(),
-    }
-}
-
-#[cfg(test)]
-mod tests;

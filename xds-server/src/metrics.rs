@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::ServerLine;
 use tidegate_api::present::{Present, clocks_apart, versions};
 use tidegate_controller::{Model, StoreState};
+use tidegate_detector::gossip::shell::Snapshot;
 use tidegate_domain::{Health, PathFrom, RegionIx, ServiceIx, Serving};
-use tidegate_gossip::shell::Snapshot;
 use tidegate_store::StoreHealth;
 use tidegate_xds::server::Engine;
 

@@ -2,6 +2,8 @@
 
 use crate::admission::Groups;
 use crate::app::App;
+use crate::cluster::{self as peers, Home};
+use crate::databases::Ground;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
 use crate::{clock, discovery, feed, http, senses, start};
@@ -11,11 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidegate_controller::{Controller, Detected, Effect, Head, Input, Model, Trial, Tried, persist};
+use tidegate_detector::gossip::{KeyFile, shell::Running};
 use tidegate_domain::{Fleet, Plan};
-use tidegate_driven::Ground;
-use tidegate_gossip::{KeyFile, shell::Running};
 use tidegate_identity::{Identity, Listener, Spoken};
-use tidegate_peers::{self as peers, Home};
 use tidegate_proto::v1::cluster_agents_server::ClusterAgentsServer;
 use tidegate_proto::v1::prober_feed_server::ProberFeedServer;
 use tidegate_translate::hosts::{hosts, known, lost};
@@ -124,7 +124,7 @@ fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Inp
     let (engine, peers) = (app.engine.clone(), Arc::clone(&app.peers));
     let ground = Ground { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs, engine, peers };
     let (dir, model) = (flags.databases.as_deref(), move || driven.model.load_full());
-    tasks.spawn(tidegate_driven::drive(dir, ground, Arc::clone(databases), model)?.map(Ok));
+    tasks.spawn(crate::databases::drive(dir, ground, Arc::clone(databases), model)?.map(Ok));
     tasks.spawn(discovery::keep_saved(Arc::clone(app)));
     let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());
     let (books, readings) = app.market.open(&flags.market, &flags.name, beside)?;

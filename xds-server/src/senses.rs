@@ -1,15 +1,15 @@
 //! What comes in from outside: gossip, and what subscribers say.
 
 use crate::app::App;
+use crate::cluster::Peers;
 use anyhow::Result;
 use arc_swap::ArcSwap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Input, LoadIn, PlaceLoad, ReportIn, persist};
+use tidegate_detector::gossip::shell::{self, Clock, Running, Snapshot, Start};
+use tidegate_detector::gossip::{GossipOutput, KeyFile, Keyring, Role};
 use tidegate_domain::{Millis, Name};
-use tidegate_gossip::shell::{self, Clock, Running, Snapshot, Start};
-use tidegate_gossip::{GossipOutput, KeyFile, Keyring, Role};
-use tidegate_peers::Peers;
 use tidegate_proto::load::RESPONSE_MS;
 use tidegate_translate::names::Addresses;
 use tidegate_xds::server::lrs::{ClusterLoad, LoadObserver, LocalityLoad, MetricLoad};
@@ -21,7 +21,8 @@ pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketA
     let (name, bind, advertise) = (Name::new(&app.flags.name)?, app.flags.gossip, app.flags.advertise);
     let (store, of) = (Arc::clone(&app.store), app.flags.name.clone());
     let wall_ms = u64::try_from(crate::clock::wall().0).unwrap_or(0);
-    let number = move || persist::number_start(&*store, &of, |last| tidegate_gossip::next_start(last, wall_ms));
+    let number =
+        move || persist::number_start(&*store, &of, |last| tidegate_detector::gossip::next_start(last, wall_ms));
     let incarnation = tokio::task::spawn_blocking(number).await?.unwrap_or_else(|error| {
         tracing::warn!("this start is numbered by the clock alone, which must not have been set back: {error}");
         wall_ms
@@ -67,8 +68,17 @@ pub(crate) async fn listen(
     }
 }
 
-fn taken(report: tidegate_gossip::ReportIn) -> ReportIn {
-    let tidegate_gossip::ReportIn { vantage, incarnation, sequence, revision_short, own, states, rtt, causes } = report;
+fn taken(report: tidegate_detector::gossip::ReportIn) -> ReportIn {
+    let tidegate_detector::gossip::ReportIn {
+        vantage,
+        incarnation,
+        sequence,
+        revision_short,
+        own,
+        states,
+        rtt,
+        causes,
+    } = report;
     ReportIn {
         vantage: vantage.to_string(),
         incarnation,

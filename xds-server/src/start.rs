@@ -1,5 +1,6 @@
 //! Opens the store, and makes candidates of configurations. What stands behind the keys is the controller's.
 
+use crate::backup::layout::{self, Brought};
 use crate::clock;
 use crate::flags::Serve;
 use anyhow::{Context, Result, bail};
@@ -8,13 +9,12 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidegate_api::tokens::Tokens;
-use tidegate_backup::layout::{self, Brought};
 use tidegate_config::Loaded;
 use tidegate_controller::Candidate;
+use tidegate_controller::policy::{Bundle, MaskOutcome};
 use tidegate_domain::{Fleet, Revision};
 use tidegate_identity::{Identity, Part};
-use tidegate_policy::{Bundle, MaskOutcome};
-use tidegate_record::BackupHead;
+use tidegate_store::record::BackupHead;
 use tidegate_store::{Embedded, Options, Store};
 
 /// This server's certificates; none: it speaks plain text, and may.
@@ -62,7 +62,7 @@ pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
 
 /// Brings the store to this build's layout, after a backup; not while a server lives that could not read it then.
 pub(crate) async fn bring_up(flags: &Serve, store: &Arc<dyn Store>) -> Result<()> {
-    let behind = tidegate_peers::behind(store).await?;
+    let behind = crate::cluster::behind(store).await?;
     let beside = flags.store.as_ref().filter(|_| !store.is_shared()).map(|dir| {
         let name = dir.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         dir.with_file_name(format!("{name}-backups"))
@@ -95,7 +95,7 @@ pub(crate) async fn restore(flags: Serve, backup: PathBuf) -> Result<()> {
     let store = store(&flags).await?;
     let work = move || {
         let version = env!("CARGO_PKG_VERSION");
-        let restored = tidegate_backup::restore_from(&backup, &*store, clock::wall(), version);
+        let restored = crate::backup::restore_from(&backup, &*store, clock::wall(), version);
         restored.with_context(|| format!("{} cannot be restored", backup.display()))
     };
     println!("{}", tokio::task::spawn_blocking(work).await??);

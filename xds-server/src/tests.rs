@@ -23,7 +23,7 @@ use tidegate_controller::{
 };
 use tidegate_domain::{Millis, RttClass, TargetState, VantageSelf};
 use tidegate_proto::v1::{NewsAsked, server_news_server::ServerNews};
-use tidegate_record::{Decision, Entry, EntryBody, encode_entry};
+use tidegate_store::record::{Decision, Entry, EntryBody, encode_entry};
 use tidegate_store::{Op, Store, Txn};
 use tidegate_xds::server::{ChannelObserver, Engine, EngineConfig, Limits, PeerInfo, TokioClock};
 use tokio::sync::mpsc;
@@ -287,7 +287,7 @@ async fn events_of_a_server_that_follows_are_those_of_the_journal() -> Result<()
     let told = |n: u64| -> Result<tidegate_controller::Told> {
         Ok(tidegate_controller::told_again(&history::entries(&*driver.app.store, n - 1, n, 1)?[0]))
     };
-    tidegate_peers::tell_journal(&*stand.app)?;
+    crate::cluster::tell_journal(&*stand.app)?;
     assert_eq!(sequences(&stand.events("last=100").await?), (1..=end).collect::<Vec<_>>());
     // While it drove it told an event that the journal never kept; then another server wrote.
     let lost = tidegate_controller::Told { sequence: end + 1, text: "never kept".to_owned(), ..told(end)? };
@@ -295,7 +295,7 @@ async fn events_of_a_server_that_follows_are_those_of_the_journal() -> Result<()
     // What it finds by itself while another drives is for its log alone.
     stand.app.events.tell(tidegate_controller::Told { sequence: 0, ..told(end)? }, false);
     driver.refused("one more thing".to_owned())?;
-    tidegate_peers::tell_journal(&*stand.app)?;
+    crate::cluster::tell_journal(&*stand.app)?;
     let events = stand.events("last=100").await?;
     assert_eq!(events.last().map(|e| e.about.as_str()), Some("one more thing"));
     assert!(events.iter().all(|e| e.sequence > 0 && e.text != "never kept"), "{events:?}");

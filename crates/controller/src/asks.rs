@@ -10,8 +10,8 @@ use crate::reload::{Passed, Reload};
 use crate::stages::Word;
 use std::sync::Arc;
 use tidegate_domain::{Drain, Fleet, Millis, Subject, Wall};
-use tidegate_kernel::{DrainPreview, DrainRefusal};
-use tidegate_record::{EventKind, Place};
+use tidegate_planner::{DrainPreview, DrainRefusal};
+use tidegate_store::record::{EventKind, Place};
 
 /// Reason and subject of a standing drain, in bytes at most: all intents have to fit behind one key.
 pub(crate) const REASON_MAX: usize = 200;
@@ -133,7 +133,7 @@ impl Controller {
             at: same.map_or(now.wall, |d| d.at),
         };
         let view = self.view(&self.intents, now);
-        let preview = tidegate_kernel::drain_check(&live.fleet, &live.mask, &self.state, &view, &drain, now.mono)
+        let preview = tidegate_planner::drain_check(&live.fleet, &live.mask, &self.state, &view, &drain, now.mono)
             .map_err(|refusal| unsafe_drain(&refusal))?;
         let mut sentences = steps(&preview, &live.fleet, &wish.place);
         if same.is_some() {

@@ -15,7 +15,7 @@ use crate::stored::Phase;
 use crate::term::Part;
 use std::sync::Arc;
 use tidegate_domain::{Alarm, CycleInput, CycleOutput, Intents, Millis, Mono, MoveKind, Plan, State};
-use tidegate_record::{
+use tidegate_store::record::{
     BlobError, BlobHash, CommittedPlan, Decision, Event, Link, MoveSummary, NamedIntents, Rollout, UnderWay, chunk,
     chunk_input, encode_committed_plan, encode_named_intents, output_hash,
 };
@@ -127,9 +127,9 @@ impl Controller {
         let (input, live) = self.cycle_input(&old, &change, now);
         self.keep_edges(&input.view, change.turn.is_some(), now.mono);
         // Made again where it is refused, which is rare: a copy would cost every cycle.
-        let cycle = || tidegate_kernel::cycle(&input);
+        let cycle = || tidegate_planner::cycle(&input);
         self.unmark(now);
-        let output = match tidegate_kernel::authorize(&input, cycle()) {
+        let output = match tidegate_planner::authorize(&input, cycle()) {
             Ok(authorized) => authorized.into_inner(),
             Err(refusal) => return self.not_authorised(change, &input, cycle(), refusal.to_string(), now),
         };
@@ -169,7 +169,7 @@ impl Controller {
                 view.traffic.clear();
                 view.endpoints.clear();
                 view.pods = self.clusters.view(&new.fleet, now.mono);
-                (new.clone(), tidegate_kernel::carry_over(&old.fleet, &self.state, &new.fleet))
+                (new.clone(), tidegate_planner::carry_over(&old.fleet, &self.state, &new.fleet))
             }
         };
         let (fleet, mask) = (Arc::clone(&live.fleet), Arc::clone(&live.mask));
@@ -197,7 +197,7 @@ impl Controller {
         let Some(live) = self.live.clone() else { return };
         let (input, _) = self.cycle_input(&live, &Change::default(), now);
         self.keep_edges(&input.view, false, now.mono);
-        let output = tidegate_kernel::cycle(&input);
+        let output = tidegate_planner::cycle(&input);
         self.unmark(now);
         self.adopt(standing(&input, output), now);
     }
@@ -286,7 +286,7 @@ impl Controller {
             group: live.fleet.groups[m.group.at()].name.clone(),
             kind: m.kind,
             share: m.share,
-            why: clip(&tidegate_kernel::why::sentence(&m.cause, &live.fleet), WHY_MAX),
+            why: clip(&tidegate_planner::why::sentence(&m.cause, &live.fleet), WHY_MAX),
         });
         let (input_root, fleet_blob) = bodies.keep_input(input)?;
         let decision = Decision {
@@ -299,7 +299,7 @@ impl Controller {
             input_range: (self.last_decision_sequence + 1, draft.end.sequence),
             fleet: live.fleet.revision,
             policy: input.mask.bundle,
-            kernel_version: tidegate_kernel::VERSION.to_owned(),
+            kernel_version: tidegate_planner::VERSION.to_owned(),
             seed: 0,
             output_hash: output_hash(output),
             moves: moves.collect(),
@@ -514,7 +514,7 @@ fn summary(live: &Live, before: Option<&Plan>, output: &CycleOutput) -> String {
     if moves.is_empty() {
         // Indexes of another fleet cannot be compared: then the whole plan is new.
         let comparable = before.zip(output.state.plan.as_ref()).filter(|(b, a)| b.fleet == a.fleet);
-        let besides = comparable.map(|(b, a)| tidegate_kernel::why::change_sentence(b, a, fleet)).unwrap_or_default();
+        let besides = comparable.map(|(b, a)| tidegate_planner::why::change_sentence(b, a, fleet)).unwrap_or_default();
         return match (before, besides.as_str()) {
             (None, _) => "the first plan is set".to_owned(),
             (Some(_), "") => "the plan is set anew; no weight moves".to_owned(),
@@ -523,7 +523,7 @@ fn summary(live: &Live, before: Option<&Plan>, output: &CycleOutput) -> String {
     }
     let mut causes: Vec<(MoveKind, String, Vec<String>)> = Vec::new();
     for m in moves {
-        let why = tidegate_kernel::why::sentence(&m.cause, fleet);
+        let why = tidegate_planner::why::sentence(&m.cause, fleet);
         let what = format!("{} at {} {}", fleet.class_name(m.class), fleet.groups[m.group.at()].name, m.share);
         match causes.iter_mut().find(|(kind, cause, _)| *kind == m.kind && *cause == why) {
             Some((_, _, list)) => list.push(what),
@@ -533,6 +533,6 @@ fn summary(live: &Live, before: Option<&Plan>, output: &CycleOutput) -> String {
     let mut parts: Vec<String> =
         causes.into_iter().map(|(kind, why, list)| format!("{} ({why}): {}", kind.word(), list.join(", "))).collect();
     let plans = before.zip(output.state.plan.as_ref());
-    parts.extend(plans.and_then(|(before, after)| tidegate_kernel::why::scaling_sentence(before, after, fleet)));
+    parts.extend(plans.and_then(|(before, after)| tidegate_planner::why::scaling_sentence(before, after, fleet)));
     clip(&parts.join("; "), SUMMARY_MAX)
 }

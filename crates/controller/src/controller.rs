@@ -22,7 +22,7 @@ use crate::window::Window;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use tidegate_domain::{Fleet, Intents, Mask, Millis, Mono, Plan, PodView, State, Subject, View, Wall};
-use tidegate_record::{Event, EventKind};
+use tidegate_store::record::{Event, EventKind};
 
 /// A cycle runs at least so often, for staleness and alarms.
 const BEAT: Millis = Millis(1_000);

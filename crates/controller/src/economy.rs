@@ -13,8 +13,8 @@ use tidegate_domain::{
     Arrived, Books, ClassIx, EndpointIx, Fact, Fleet, GroupIx, MilliRps, Millis, Mono, PicoDollars, Quote, RegionIx,
     Unbelieved, Wall, Weighed,
 };
-use tidegate_kernel::weigh::{self, Problem, Proposal, Scene};
-use tidegate_record::{EventKind, KeptBooks};
+use tidegate_planner::weigh::{self, Problem, Proposal, Scene};
+use tidegate_store::record::{EventKind, KeptBooks};
 
 /// No notice and no demand counts for longer: by then the probes and the edges know better.
 const FRESH_MAX: Millis = Millis::HOUR;
@@ -124,7 +124,7 @@ impl Economy {
         });
         Self {
             quotes: new.regions.iter().map(|r| counted(quote(&r.name))).collect(),
-            books: Arc::new(tidegate_kernel::carry_books(old, &self.books, new)),
+            books: Arc::new(tidegate_planner::carry_books(old, &self.books, new)),
             weighed: Weighed { evicted: self.evicted(new), ..Weighed::default() },
             demand: demand.collect(),
             solved: Arc::default(),
@@ -160,7 +160,7 @@ impl Controller {
     /// Books of before a restart count where they are longer than those that were begun since.
     pub(crate) fn reopen(&mut self, kept: &KeptBooks) {
         if let Some(live) = self.live.as_ref().filter(|_| kept.books.clock > self.economy.books.clock) {
-            let books = tidegate_kernel::carry_books(&kept.fleet, &kept.books, &live.fleet);
+            let books = tidegate_planner::carry_books(&kept.fleet, &kept.books, &live.fleet);
             Arc::make_mut(&mut self.economy).books = Arc::new(books);
         }
     }

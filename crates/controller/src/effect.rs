@@ -4,7 +4,7 @@ use crate::input::Ticket;
 use crate::term::{Claim, Identity};
 use std::sync::Arc;
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Wall};
-use tidegate_record::{BlobHash, Driver};
+use tidegate_store::record::{BlobHash, Driver};
 
 /// One thing to do.
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 
 use crate::keys;
 use std::ops::RangeInclusive;
-use tidegate_record::{Decision, Entry, EntryBody, Link, RecordError, Row, decode_entry, verify_chain_from};
+use tidegate_store::record::{Decision, Entry, EntryBody, Link, RecordError, Row, decode_entry, verify_chain_from};
 use tidegate_store::{Store, StoreError};
 
 /// Entries of one slice at most.

@@ -2,12 +2,12 @@
 
 use crate::model::StoreState;
 use crate::observe::clusters::ClusterUpdate;
+use crate::policy::Bundle;
 use std::sync::Arc;
 use tidegate_domain::{
     Arrived, Cause, EndpointIx, Fleet, Millis, Mono, Name, Revision, RttClass, TargetState, VantageSelf, Wall,
 };
-use tidegate_policy::Bundle;
-use tidegate_record::{BlobHash, CommittedPlan, Decision, Driver, KeptBooks, Link, NamedIntents, Rollout};
+use tidegate_store::record::{BlobHash, CommittedPlan, Decision, Driver, KeptBooks, Link, NamedIntents, Rollout};
 
 /// Both clocks, read once per input by the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

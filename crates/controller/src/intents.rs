@@ -7,7 +7,7 @@ use tidegate_domain::{
     ApiWord, Automation, Drain, Fleet, Intents, Millis, MoveKind, Name, ProviderIx, RegionName, Restore, Scope,
     ServiceIx, Subject, Switch, Wall,
 };
-use tidegate_record::{Event, EventKind, Place};
+use tidegate_store::record::{Event, EventKind, Place};
 
 /// How long an aborted ramp keeps voluntary and economic moves away.
 pub(crate) const ABORT_LASTS: Millis = Millis(3_600_000);

@@ -8,7 +8,7 @@ use crate::input::Now;
 use crate::keys;
 use std::collections::VecDeque;
 use tidegate_domain::{Mono, Subject, Wall};
-use tidegate_record::{Decision, Entry, EntryBody, Event, EventKind, Link, encode_entry};
+use tidegate_store::record::{Decision, Entry, EntryBody, Event, EventKind, Link, encode_entry};
 
 /// Events beyond this are dropped, counted: a store that is away must not fill the memory.
 pub(crate) const WAITING_MAX: usize = 4_096;

@@ -1,6 +1,6 @@
 //! Names of keys in the store, and the two small values that are no record of their own.
 
-use tidegate_record::Link;
+use tidegate_store::record::Link;
 
 /// End of the journal: every transaction compares and rewrites it, so that two servers can never both write.
 pub const END: &str = "tidegate/v1/end";

@@ -10,7 +10,7 @@ use tidegate_domain::{
     Accused, Blame, EndpointIx, Fleet, Health, Mono, PathFrom, ProviderIx, RegionIx, ServiceIx, State, TargetState,
     Traffic, VantageIx, VantageReport, Verdict, View, VoteKind,
 };
-use tidegate_kernel::health::{REGION_DOWN_PERCENT, assigned, near, not_eligible};
+use tidegate_planner::health::{REGION_DOWN_PERCENT, assigned, near, not_eligible};
 
 /// Since when a vantage accuses a target, fit to vote in each of its reports from then on.
 #[derive(Debug, Clone, Copy)]

@@ -2,7 +2,7 @@
 
 use super::Accusers;
 use tidegate_domain::*;
-use tidegate_kernel::health::assigned;
+use tidegate_planner::health::assigned;
 
 /// Two endpoints in one region; a vantage in each of three others, of three providers.
 fn fleet() -> Fleet {

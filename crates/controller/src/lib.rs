@@ -24,6 +24,7 @@ mod model;
 mod names;
 mod observe;
 pub mod persist;
+pub mod policy;
 mod reload;
 mod reports;
 mod rollout;

@@ -9,7 +9,7 @@ use tidegate_domain::{
     Alarm, ClassIx, Disposition, Drain, EndpointTraffic, Finding, Fleet, GroupIx, Intents, LostMember, Mask, MilliRps,
     Mono, Plan, PodView, Reason, Report, Serving, SplitReport, State, Traffic, VantageReport, Verdict, VoteKind, Wall,
 };
-use tidegate_record::{Driver, Rollout};
+use tidegate_store::record::{Driver, Rollout};
 
 /// An alarm that stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -176,7 +176,7 @@ impl Model {
     /// What was found besides verdicts.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        tidegate_kernel::why::findings(&self.state, &self.fleet)
+        tidegate_planner::why::findings(&self.state, &self.fleet)
     }
 
     /// What splits wait for, in sentences, each once. A split that is refused at its group by law (no place is permitted,
@@ -206,7 +206,7 @@ impl Model {
             let first = all.len();
             for reason in split.waits.iter().filter(|reason| such(reason)) {
                 let (class, group) = (fleet.class_name(split.class), &fleet.groups[split.group.at()].name);
-                let text = format!("{class} at {group}: {}", tidegate_kernel::why::sentence(reason, fleet));
+                let text = format!("{class} at {group}: {}", tidegate_planner::why::sentence(reason, fleet));
                 if !all[first..].contains(&text) {
                     all.push(text);
                 }
@@ -223,9 +223,9 @@ impl Model {
         let Some(report) = self.reports.get(vantage).and_then(Option::as_ref) else {
             return Err("never reported".to_owned());
         };
-        let why = match tidegate_kernel::health::not_eligible(&self.fleet, Some(report), now) {
+        let why = match tidegate_planner::health::not_eligible(&self.fleet, Some(report), now) {
             None => match self.state.cut_off.iter().find(|c| c.vantage.at() == vantage) {
-                Some(cut) => tidegate_kernel::why::cut_off_sentence(cut),
+                Some(cut) => tidegate_planner::why::cut_off_sentence(cut),
                 None => return Ok(()),
             },
             Some(VoteKind::Stale) => format!("its newest report is {} old", now.since(report.arrived)),

@@ -11,7 +11,7 @@ use std::fmt::Display;
 use std::iter;
 use std::net::IpAddr;
 use tidegate_domain::Fleet;
-use tidegate_record::{
+use tidegate_store::record::{
     BlobError, BlobHash, CommittedPlan, Decision, Driver, EntryBody, Rollout, assemble, chunk, decode_committed_plan,
     decode_driver, decode_fleet, decode_named_intents, decode_rollout, encode_driver, parts_of,
 };

@@ -11,7 +11,7 @@ use crate::persist;
 use crate::tried;
 use std::sync::Arc;
 use tidegate_domain::{Fleet, Revision, RolloutStage, Subject};
-use tidegate_record::{EventKind, NamedIntents, Rollout};
+use tidegate_store::record::{EventKind, NamedIntents, Rollout};
 
 /// Drains named as ended in the journal, at most; the answer names all.
 const NAMED_MAX: usize = 8;
@@ -89,13 +89,13 @@ impl Controller {
         }
         let changed = changed::between(&live.fleet, &fleet);
         let edge = self.first((&live.fleet, &fleet), &changed, &how.first, now)?;
-        let gaps = tidegate_kernel::gaps(&fleet, &mask);
+        let gaps = tidegate_planner::gaps(&fleet, &mask);
         if !gaps.is_empty() && !how.accept_gap {
             let why = format!("under revision {} {} losses have no authorised plan", fleet.revision, gaps.len());
             let lift = "add capacity or a permitted place for these classes, or accept the gap with --accept-gap";
             return Err(Denial { details: gaps, ..Denial::new(DenialKind::Gap, why, lift) });
         }
-        let lifted = tidegate_policy::lifted((&live.fleet, &live.mask), (&fleet, &mask));
+        let lifted = crate::policy::lifted((&live.fleet, &live.mask), (&fleet, &mask));
         let widens: Vec<String> = lifted.iter().map(|sentence| format!("WIDENS {sentence}")).collect();
         let row =
             self.row_of(live, &fleet.revision, &sources, asker, ([widens.clone(), how.changes].concat(), edge), now)?;

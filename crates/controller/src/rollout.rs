@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::RolloutStage::{Back, Taken, Trying, Watched};
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Revision, Subject};
-use tidegate_kernel::trial::{Fare, breaks, worse};
-use tidegate_record::{CommittedPlan, Decision, Event, EventKind, Rollout, encode_rollout};
+use tidegate_planner::trial::{Fare, breaks, worse};
+use tidegate_store::record::{CommittedPlan, Decision, Event, EventKind, Rollout, encode_rollout};
 
 /// The edge has so long to take it.
 const PATIENCE: Millis = Millis(10_000);
@@ -126,7 +126,7 @@ impl Controller {
     pub(crate) fn try_first(&mut self, passed: Passed, change: &Change, asked: (Asker, Answer), now: Now) {
         let Some(old) = self.live.clone() else { return };
         let (input, live) = self.cycle_input(&old, change, now);
-        let output = match tidegate_kernel::authorize(&input, tidegate_kernel::cycle(&input)) {
+        let output = match tidegate_planner::authorize(&input, tidegate_planner::cycle(&input)) {
             Ok(authorized) => authorized.into_inner(),
             Err(refusal) => {
                 let lift = "nothing was changed; report this: the planner and its checker disagree";

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tidegate_domain::{
     Accused, CycleOutput, EndpointIx, Finding, Fleet, Health, Mono, PodView, Report, State, Verdict, View,
 };
-use tidegate_record::EventKind;
+use tidegate_store::record::EventKind;
 
 /// What the last cycle found.
 #[derive(Debug, Default)]
@@ -78,7 +78,7 @@ impl Controller {
         let CycleOutput { state, verdicts, report, wake } = output;
         // The first decision that is made with this verdict known: the one that has just been kept, or the next.
         let decision = self.decision_id + 1 + u64::from(self.pending.as_ref().is_some_and(|p| p.decision.is_some()));
-        let found = tidegate_kernel::why::findings(&state, &live.fleet);
+        let found = tidegate_planner::why::findings(&state, &live.fleet);
         let last = if std::mem::take(&mut self.senses.turned) || self.senses.anew {
             Arc::default()
         } else {
@@ -139,7 +139,7 @@ impl Controller {
         let standing = std::mem::take(&mut self.senses.alarms);
         let mut lines: Vec<AlarmLine> = Vec::new();
         for alarm in &report.alarms {
-            let text = tidegate_kernel::why::alarm_sentence(alarm, fleet);
+            let text = tidegate_planner::why::alarm_sentence(alarm, fleet);
             let held = standing.iter().find(|s| s.text == text);
             if self.senses.anew || held.is_none() {
                 self.note(now, "kernel", "", EventKind::AlarmRaised { alarm: text.clone() });

@@ -4,7 +4,7 @@
 
 use microlp::{ComparisonOp, OptimizationDirection};
 use tidegate_domain::Bps;
-use tidegate_kernel::weigh::{Problem, Proposal};
+use tidegate_planner::weigh::{Problem, Proposal};
 
 /// None where nothing is feasible.
 pub(crate) fn solve(problem: &Problem) -> Option<Proposal> {

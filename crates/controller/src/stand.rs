@@ -11,7 +11,7 @@ use crate::names::Names;
 use crate::persist;
 use std::sync::Arc;
 use tidegate_domain::{ClassIx, Fleet, Mask, Pid, Plan, Ramp, RampPhase, State};
-use tidegate_record::{BlobHash, CommittedPlan, UnderWay};
+use tidegate_store::record::{BlobHash, CommittedPlan, UnderWay};
 
 impl Controller {
     /// Takes what the store holds, and publishes its plan where that is news. Returns the drains whose place is gone.
@@ -32,7 +32,7 @@ impl Controller {
         let old = self.live.as_ref().map(|live| Arc::clone(&live.fleet));
         let stays = self.live.as_ref().is_some_and(|l| l.fleet.revision == fleet.revision && l.mask == mask);
         if !stays {
-            let gaps = Arc::new(tidegate_kernel::gaps(&fleet, &mask));
+            let gaps = Arc::new(tidegate_planner::gaps(&fleet, &mask));
             self.turn(&Live { fleet: Arc::clone(&fleet), mask, gaps });
         }
         let mut gone = Vec::new();
@@ -42,7 +42,7 @@ impl Controller {
             (self.intents, gone) = named.resolve(&fleet);
         }
         let sensed = match &old {
-            Some(old) if old.revision != fleet.revision => tidegate_kernel::carry_over(old, &self.state, &fleet),
+            Some(old) if old.revision != fleet.revision => tidegate_planner::carry_over(old, &self.state, &fleet),
             Some(_) | None => (*self.state).clone(),
         };
         let Some(committed) = committed else {
@@ -117,7 +117,7 @@ fn joined(sensed: State, committed: CommittedPlan, then: Option<&Fleet>, fleet: 
         ..State::default()
     };
     if let Some(then) = then {
-        stood = tidegate_kernel::carry_over(then, &stood, fleet);
+        stood = tidegate_planner::carry_over(then, &stood, fleet);
     }
     let State { plan, returning, displaced, ramps, .. } = stood;
     let moved = (0..fleet.classes.len()).map(ClassIx::from).map(|class| {

@@ -8,7 +8,7 @@ use crate::input::{Now, RampAsk};
 use crate::intents;
 use crate::journal::clip;
 use tidegate_domain::{ApiWord, Millis, MoveKind, ProviderIx, Subject, Switch, Wall};
-use tidegate_record::EventKind;
+use tidegate_store::record::EventKind;
 
 /// The shortest and the longest time for which a word on an API counts: it must end by itself.
 const WORD_MIN: Millis = Millis(1_000);

@@ -10,7 +10,7 @@ use crate::effect::{Denial, DenialKind, Effect};
 use crate::input::{Led, Loaded, Now, Stored};
 use crate::model::StoreState;
 use tidegate_domain::{Millis, Mono};
-use tidegate_record::{Driver, EventKind};
+use tidegate_store::record::{Driver, EventKind};
 
 /// The driver writes its row so often.
 const BEAT: Millis = Millis(500);

@@ -5,7 +5,7 @@
 use crate::effect::{Denial, DenialKind};
 use crate::input::{ClassLoad, EdgeHere};
 use tidegate_domain::{Fleet, Mono};
-use tidegate_kernel::trial::Fare;
+use tidegate_planner::trial::Fare;
 
 /// What a report says, of all classes together; what the edge shed has failed.
 pub(crate) fn fare(classes: &[ClassLoad]) -> Fare {

@@ -13,7 +13,7 @@ use tidegate_domain::{
     Accused, CycleInput, Economics, Figure, Millis, Move, PicoDollars, Plan, PodStart, Pool, Quote, Reason, Ruling,
     Scope, ServiceIx, Sheet, View, Wall,
 };
-use tidegate_kernel::weigh::{self, Scene};
+use tidegate_planner::weigh::{self, Scene};
 
 /// The answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl Model {
         input.view.weighed.cheapest =
             weigh::weigh(&scene(&input, &economy.quotes), &mut books, &[], Millis(0)).cheapest;
         let at_once = self.at_once(&input, &lost)?;
-        input.state = tidegate_kernel::suppose(&input, &lost).state;
+        input.state = tidegate_planner::suppose(&input, &lost).state;
         let then = hourly(&sheets(&input, &economy));
         let size = self.fleet.classes.len() * self.fleet.groups.len() * self.fleet.regions.len();
         let steps = ((WORK_MAX / size.max(1)) as u64).clamp(12, AHEAD.1);
@@ -108,7 +108,7 @@ impl Model {
         for step in 0..steps {
             economy.weigh(scene(&input, &[]), tick);
             input.view.weighed = economy.weighed.clone();
-            let output = tidegate_kernel::suppose(&input, &lost);
+            let output = tidegate_planner::suppose(&input, &lost);
             let goes_on =
                 |m: &Move| input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (m.class, m.group, m.kind));
             for begun in output.report.moves.into_iter().filter(|m| !goes_on(m)) {
@@ -144,7 +144,7 @@ impl Model {
             let lift = "the first plan comes with the first cycle; try again in a moment";
             return Err(Denial::new(DenialKind::NotReady, "no plan is committed yet", lift));
         };
-        let found = tidegate_kernel::what_if(input, lost);
+        let found = tidegate_planner::what_if(input, lost);
         Ok(WhatIf { before, after: found.plan, gaps: found.gaps, starts: found.starts })
     }
 

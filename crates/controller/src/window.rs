@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_domain::{
     Blame, ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, RegionIx, ServiceIx, Traffic,
 };
-use tidegate_kernel::trial::Fare;
+use tidegate_planner::trial::Fare;
 
 /// Reports of one edge that are kept at the most: an edge that reports more often is cut short.
 const REPORTS_MAX: usize = 32;

@@ -2,13 +2,13 @@
 //!
 //! A connection is kept until a call fails; the next one shows the certificates as they stand then.
 
+use crate::core::agent::Call;
 use crate::wire::{Order, Told, asked_out, call_out, told};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tidegate_domain::MemberId;
 use tidegate_identity::{Fault, Identity, Part, connect_to, explained, may_call, whole};
-use tidegate_promotion::agent::Call;
 use tidegate_proto::v1::database_agent_client::DatabaseAgentClient;
 use tokio::time::timeout;
 use tonic::Status;

@@ -4,14 +4,14 @@
 
 use crate::asking::{Turns, pause};
 use crate::calls::Agents;
+use crate::core::driver::{Driver, Known, Seen};
+use crate::core::{Act, Answer, Declined, Effect, Limits, Row, Step, Times, Wish};
 use crate::kept::{Kept, KeptError, Ledger};
 use crate::wire::{Order, Told};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Health, MemberId, Members, Mono, Obstacle, Record, Refusal, Wall};
-use tidegate_kernel::promote::{Act, Answer, Declined, Effect, Limits, Row, Step, Times, Wish};
-use tidegate_promotion::driver::{Driver, Known, Seen};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

@@ -3,10 +3,10 @@
 //! INVARIANT: a change is kept only if neither the record nor the store's life has changed since it was read: rules 1 and 23 of
 //! `docs/promotion.md`.
 
+use crate::core::{Claim, Denied, Standing, renew};
 use std::sync::Arc;
 use tidegate_domain::{Incarnation, Record};
-use tidegate_kernel::promote::{Claim, Denied, Standing, renew};
-use tidegate_record::{INCARNATION, RecordError, database_key, decode_database, encode_database};
+use tidegate_store::record::{INCARNATION, RecordError, database_key, decode_database, encode_database};
 use tidegate_store::{Condition, Op, Store, StoreError, Txn, off_runtime};
 
 /// A record as it stood at one revision.

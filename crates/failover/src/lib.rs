@@ -3,10 +3,9 @@
 //! Owns what driver and agents both need to reach each other and the record. Refuses to decide: who becomes primary is the kernel's
 //! word, when a member serves is its agent's.
 
-#![deny(missing_docs)]
-
 mod asking;
 mod calls;
+pub mod core;
 mod drive;
 mod kept;
 pub mod wire;

@@ -1,8 +1,8 @@
 //! Messages between agents and drivers, and what they mean. A message that lacks something is refused as a whole.
 
+use crate::core::Replica;
+use crate::core::agent::{Call, Word};
 use tidegate_domain::{Epoch, Incarnation, Lsn, MemberId, Mono, Stamp, Wall};
-use tidegate_kernel::promote::Replica;
-use tidegate_promotion::agent::{Call, Word};
 use tidegate_proto::v1::agent_asked::Order as WireOrder;
 use tidegate_proto::v1::{AgentAsked, AgentTold, EpochStamp, HoldAsked, StandbyTold};
 

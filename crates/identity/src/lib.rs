@@ -6,8 +6,6 @@
 //!
 //! A server: [`Identity::open`], [`Identity::watch`] as a task, [`Listener::bind`]. A client: [`connect`].
 
-#![deny(missing_docs)]
-
 mod access;
 pub mod authority;
 mod call;

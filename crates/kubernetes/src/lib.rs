@@ -3,8 +3,6 @@
 //! A [`Client`] connects and patches. A [`Cluster`] shares watches between [`Tracker`]s, and each tracker turns the
 //! objects of one workload into an [`Observation`]. Nothing here decides what to write.
 
-#![deny(missing_docs)]
-
 mod access;
 mod addresses;
 mod capacity;

@@ -1,7 +1,7 @@
 //! Blobs that were read or written lately. What a hash names never changes, and the members may be far.
 
 use std::collections::{BTreeMap, VecDeque};
-use tidegate_record::BlobHash;
+use tidegate_store::record::BlobHash;
 
 /// Bytes that are kept at the most: the plans and the fleet of the last decisions.
 const MOST: usize = 16 * 1024 * 1024;

@@ -7,8 +7,6 @@
 //! Under the prefix stand `k/KEY`, `b/HASH` (blobs), `l/LEASE` (signs of life), `format`, and `fence`, which shuts out late
 //! writes.
 
-#![deny(missing_docs)]
-
 mod fault;
 mod kept;
 mod members;

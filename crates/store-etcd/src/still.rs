@@ -4,7 +4,7 @@ use crate::store::{Inner, wait};
 use crate::words::{end_of, row, signed};
 use etcd_client::{GetOptions, GetResponse};
 use std::sync::Arc;
-use tidegate_record::{BlobHash, Row};
+use tidegate_store::record::{BlobHash, Row};
 use tidegate_store::{Snapshot, StoreError};
 use tokio::runtime::Handle;
 

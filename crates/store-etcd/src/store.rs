@@ -20,7 +20,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tidegate_domain::Millis;
-use tidegate_record::{BlobHash, Row};
+use tidegate_store::record::{BlobHash, Row};
 use tidegate_store::{
     Changed, Feed, HealthMode, LeaseId, Reason, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, Urgency,
     Watch, check_blob, check_keys,

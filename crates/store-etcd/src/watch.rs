@@ -8,7 +8,7 @@ use etcd_client::{Client, Event, EventType, GetOptions, WatchOptions, WatchRespo
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tidegate_record::Batch;
+use tidegate_store::record::Batch;
 use tidegate_store::{Feed, StoreError, WatchEnd};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 

@@ -1,7 +1,7 @@
 //! The trait's words in etcd's, and back. Pure.
 
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, TxnOp};
-use tidegate_record::Row;
+use tidegate_store::record::Row;
 use tidegate_store::{Condition, LeaseId, Op, StoreError};
 
 /// Where things stand under the prefix of a store.

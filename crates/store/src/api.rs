@@ -1,12 +1,12 @@
 //! The trait that every backend implements, and the words of a transaction.
 
 use crate::error::{Changed, Reason, StoreError};
+use crate::record::{BLOB_MAX, BlobHash, Row};
 use crate::watch::Watch;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use tidegate_domain::Millis;
-use tidegate_record::{BLOB_MAX, BlobHash, Row};
 
 /// The longest key in bytes.
 pub const KEY_MAX: usize = 512;

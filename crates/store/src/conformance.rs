@@ -2,13 +2,13 @@
 
 use crate::api::{Condition, LeaseId, OPS_MAX, Op, Store, TXN_MAX, Txn, Urgency, VALUE_MAX};
 use crate::error::StoreError;
+use crate::record::{BLOB_MAX, Batch, BlobHash};
 use crate::{Clock, Watch, WatchEnd};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_domain::{Millis, Mono};
-use tidegate_record::{BLOB_MAX, Batch, BlobHash};
 
 /// A clock that stands until a check moves it.
 #[derive(Debug, Clone, Default)]

@@ -5,8 +5,6 @@
 //! that is not whole is an error with a mend, never an empty store. Every call blocks until the disk has answered:
 //! from async code go through [`off_runtime`].
 
-#![deny(missing_docs)]
-
 mod api;
 #[doc(hidden)]
 pub mod conformance;
@@ -14,8 +12,10 @@ pub mod embedded;
 mod error;
 mod lease;
 mod memory;
+pub mod record;
 mod watch;
 
+pub use crate::record::{BLOB_MAX, Batch, BlobHash, Row};
 pub use api::{
     Compare, Condition, HealthMode, KEY_MAX, LeaseId, OPS_MAX, Op, Snapshot, Store, StoreHealth, TXN_MAX, Txn,
     TxnOutcome, Urgency, VALUE_MAX, check_blob, check_keys, off_runtime,
@@ -24,7 +24,6 @@ pub use embedded::{Embedded, Options};
 pub use error::{Changed, Reason, StoreError};
 pub use lease::{Held, Renewal};
 pub use memory::Memory;
-pub use tidegate_record::{BLOB_MAX, Batch, BlobHash, Row};
 pub use watch::{Feed, Watch, WatchEnd};
 
 use std::sync::Arc;

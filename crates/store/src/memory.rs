@@ -6,12 +6,12 @@ use crate::api::{
     HealthMode, LeaseId, Op, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys,
 };
 use crate::error::StoreError;
+use crate::record::{Batch, BlobHash, Row};
 use crate::watch::{Hub, Watch};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tidegate_domain::{Millis, Mono};
-use tidegate_record::{Batch, BlobHash, Row};
 
 #[derive(Default)]
 struct Inner {

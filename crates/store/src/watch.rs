@@ -1,7 +1,7 @@
 //! Watches: bounded queues of batches. A reader that is too slow is told so and starts over; it never holds the store.
 
+use crate::record::Batch;
 use std::sync::{Arc, OnceLock};
-use tidegate_record::Batch;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::{TryRecvError, TrySendError};
 

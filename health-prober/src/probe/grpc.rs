@@ -15,7 +15,7 @@ use std::error::Error;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tidegate_prober::Ended;
+use tidegate_detector::probe::Ended;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint};

@@ -6,7 +6,7 @@ use super::Input;
 use super::sql::{Line, Reading, Sql, Trouble};
 use crate::clock;
 use std::time::Duration;
-use tidegate_promotion::agent::{Event, HeartbeatClock, Senses};
+use tidegate_failover::core::agent::{Event, HeartbeatClock, Senses};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 

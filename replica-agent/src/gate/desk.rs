@@ -4,7 +4,7 @@ use super::wire::Refused;
 use crate::clock;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
-use tidegate_promotion::agent::{Agent, Closed, Door, Session};
+use tidegate_failover::core::agent::{Agent, Closed, Door, Session};
 use tokio::sync::watch;
 
 /// Written by the agent alone, read by every session before each reply. Whoever writes it tells others of the change afterwards:

@@ -9,7 +9,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tidegate_promotion::agent::{Door, Session};
+use tidegate_failover::core::agent::{Door, Session};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink, split};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;

@@ -5,8 +5,8 @@ use super::*;
 use crate::clock;
 use proptest::prelude::*;
 use tidegate_domain::{Epoch, Incarnation, MemberId, Members, Millis, Mono, Stamp, SyncMode};
-use tidegate_kernel::promote::Times;
-use tidegate_promotion::agent::{Agent, Lease, Postgres, Settings as Set};
+use tidegate_failover::core::Times;
+use tidegate_failover::core::agent::{Agent, Lease, Postgres, Settings as Set};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 

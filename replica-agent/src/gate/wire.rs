@@ -4,7 +4,7 @@
 //! own reading of a startup packet. Refuses to keep anything that it was not asked to: no query is looked at.
 
 use std::fmt;
-use tidegate_promotion::agent::Door;
+use tidegate_failover::core::agent::Door;
 
 /// Bytes of a startup packet without its length, as PostgreSQL takes them.
 const STARTUP_MAX: usize = 10_000;

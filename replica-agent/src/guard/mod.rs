@@ -16,7 +16,7 @@ use crate::clock;
 use std::io;
 use std::time::Duration;
 use tidegate_domain::Millis;
-use tidegate_promotion::agent::Guard;
+use tidegate_failover::core::agent::Guard;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};

@@ -7,7 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::Arc;
 use tempfile::TempDir;
-use tidegate_stage::etcd::{Etcd, Guard};
+use tidegate_harness::etcd::{Etcd, Guard};
 use tidegate_store_etcd::Place;
 use tokio::sync::RwLockReadGuard;
 

@@ -2,7 +2,7 @@
 
 use tidegate_api::{Members, ServerLine, Verdicts, words};
 use tidegate_domain::*;
-use tidegate_kernel::why;
+use tidegate_planner::why;
 
 const NOW: Mono = Mono(100_000_000_000);
 const SINCE: Mono = Mono(39_000_000_000);

@@ -42,7 +42,7 @@ fn workload(model: &Model, pool: PoolIx, replicas: Option<u32>) -> DesiredWorklo
         Scaler::Hpa => v1::Scaler::Hpa,
         Scaler::Keda => v1::Scaler::Keda,
     };
-    let forbidden = tidegate_kernel::is_forbidden(&model.fleet, &model.mask, pool);
+    let forbidden = tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool);
     DesiredWorkload {
         namespace: placement.deployment.namespace.clone(),
         deployment: placement.deployment.name.clone(),

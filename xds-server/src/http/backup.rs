@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use futures::stream;
 use std::sync::Arc;
 use tidegate_api::tokens::Role;
-use tidegate_record::BackupHead;
+use tidegate_store::record::BackupHead;
 
 #[utoipa::path(get, path = "/v1/store/backup", responses((status = 200, content_type = "application/octet-stream", description = "All that the store holds, for `xds-server --restore`. It is whole only with its last frame.")))]
 pub(super) async fn backup(caller: Caller, State(app): State<Arc<App>>) -> Result<Response, Refused> {
@@ -19,7 +19,7 @@ pub(super) async fn backup(caller: Caller, State(app): State<Arc<App>>) -> Resul
     tracing::info!(by = caller.subject, "a backup of the store is asked for");
     let at = clock::wall();
     let head = BackupHead { at, version: env!("CARGO_PKG_VERSION").to_owned() };
-    let pieces = tidegate_backup::pieces(Arc::clone(&app.store), head);
+    let pieces = crate::backup::pieces(Arc::clone(&app.store), head);
     // It is one only when its last piece was taken. Behind a failure nobody asks for more.
     let pieces = stream::unfold((pieces, app), move |(mut pieces, app)| async move {
         let piece = pieces.recv().await;

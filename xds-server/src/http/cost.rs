@@ -2,11 +2,11 @@
 
 use super::extract::{Asked, Named, Wish};
 use super::{Answered, Refused, auth::Caller, broken, writes::Act};
+use crate::cost::{self as market, Span};
 use crate::{app::App, clock};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, extract::State};
 use tidegate_api as api;
-use tidegate_market::{self as market, Span};
 
 type Shared = State<std::sync::Arc<App>>;
 

@@ -5,6 +5,7 @@ use super::extract::{Asked, Named};
 use super::{Answered, Refused};
 use crate::app::App;
 use crate::clock;
+use crate::cluster::{decision_head, event_line};
 use anyhow::Result;
 use axum::Json;
 use axum::body::{Body, Bytes};
@@ -20,9 +21,8 @@ use tidegate_api::tokens::{PARTS, hex};
 use tidegate_api::words;
 use tidegate_api::{ApiError, Code, EventLine};
 use tidegate_controller::history;
-use tidegate_peers::{decision_head, event_line};
-use tidegate_record::{Entry, EntryBody, encode_cycle_output, read_input};
 use tidegate_store::Store;
+use tidegate_store::record::{Entry, EntryBody, encode_cycle_output, read_input};
 use tokio_stream::wrappers::BroadcastStream;
 use utoipa::{IntoParams, ToSchema};
 
@@ -206,10 +206,10 @@ pub(super) async fn decision(
     })
     .await?
     .ok_or_else(|| none_such(id))?;
-    let output = tidegate_kernel::cycle(&input);
+    let output = tidegate_planner::cycle(&input);
     let mut detail = decision_head(&decision);
-    detail.same_kernel = tidegate_record::output_hash(&output) == decision.output_hash;
-    detail.places = words::places(&input.fleet, &output.report, |_, _| true, tidegate_kernel::why::sentence);
+    detail.same_kernel = tidegate_store::record::output_hash(&output) == decision.output_hash;
+    detail.places = words::places(&input.fleet, &output.report, |_, _| true, tidegate_planner::why::sentence);
     let verdict = |v| words::verdict(&input.fleet, v, &input.view.reports, input.now);
     detail.verdicts = output.verdicts.iter().map(verdict).collect();
     let model = app.model()?;
@@ -224,7 +224,7 @@ pub(super) async fn replay(_: Caller, State(app): State<Arc<App>>, Named(id): Na
     let outcome = read(&app, move |store| {
         let Some(decision) = history::decision(store, id)? else { return Ok(None) };
         let get = |hash| store.get_blob(hash).ok().flatten();
-        Ok(Some(tidegate_record::replay(&decision, get, tidegate_kernel::VERSION, tidegate_kernel::cycle)?))
+        Ok(Some(tidegate_store::record::replay(&decision, get, tidegate_planner::VERSION, tidegate_planner::cycle)?))
     })
     .await?
     .ok_or_else(|| none_such(id))?;

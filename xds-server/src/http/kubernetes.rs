@@ -77,7 +77,7 @@ fn workload(app: &App, model: &Model, index: usize, placement: &Placement) -> ap
         .filter(|split| splits.contains(&split.class) && fleet.permits_group(split.class, split.group))
         .flat_map(|split| {
             let name = format!("{} at {}", fleet.class_name(split.class), fleet.groups[split.group.at()].name);
-            split.waits.iter().map(move |wait| format!("{name}: {}", tidegate_kernel::why::sentence(wait, fleet)))
+            split.waits.iter().map(move |wait| format!("{name}: {}", tidegate_planner::why::sentence(wait, fleet)))
         });
     api::WorkloadLine {
         name: placement.name.clone(),
@@ -110,7 +110,7 @@ fn pool_line(app: &App, model: &Model, pool: PoolIx) -> api::PodPoolLine {
     api::PodPoolLine {
         cluster: cluster.name.to_string(),
         region: fleet.regions[cluster.region.at()].name.to_string(),
-        permitted: !tidegate_kernel::is_forbidden(fleet, &model.mask, pool),
+        permitted: !tidegate_planner::is_forbidden(fleet, &model.mask, pool),
         wanted: model.plan.as_ref().and_then(|plan| plan.replicas_of(pool)),
         replicas: live.replicas,
         ready: live.ready,
@@ -121,7 +121,7 @@ fn pool_line(app: &App, model: &Model, pool: PoolIx) -> api::PodPoolLine {
         incoming: report.map_or(0, |report| report.incoming),
         standby: report.map_or(0, |report| report.standby),
         state: status.as_str().to_owned(),
-        reason: tidegate_kernel::why::pool_sentence(status, fleet.placement_of(pool)),
+        reason: tidegate_planner::why::pool_sentence(status, fleet.placement_of(pool)),
         problems: problems.collect(),
     }
 }

@@ -5,6 +5,7 @@ use super::extract::{Asked, Named};
 use super::{Answered, broken, render};
 use crate::app::App;
 use crate::clock;
+use crate::cost::Suppose;
 use axum::Json;
 use axum::extract::State;
 use std::sync::Arc;
@@ -13,7 +14,6 @@ use tidegate_api::words;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::Model;
 use tidegate_domain::{Accused, Endpoint, Verdict};
-use tidegate_market::Suppose;
 
 #[utoipa::path(get, path = "/v1/status", responses((status = 200, body = api::Status)))]
 pub(super) async fn status(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Status> {
@@ -62,7 +62,7 @@ pub(super) async fn what_if(_: Caller, State(app): State<Arc<App>>, asked: Asked
     // A whole plan: too long for a thread that serves sockets.
     let planned = move || (asked.0.answer(&model, clock::now()), model);
     let (traffic, model) = app.market.in_turn(planned).await.map_err(|e| broken(&e))?;
-    let traffic = traffic.map_err(tidegate_peers::refusal)?;
+    let traffic = traffic.map_err(crate::cluster::refusal)?;
     Ok(Json(app.databases.what_if(&model, traffic)?))
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn explain_service(
         fleet,
         &model.report,
         |s, f| f.classes[s.class.at()].service == service,
-        tidegate_kernel::why::sentence,
+        tidegate_planner::why::sentence,
     );
     let mut sentences = general(&model);
     let out: Vec<&api::PlaceLine> = places.iter().filter(|p| p.disposition == "excluded").collect();
@@ -137,7 +137,7 @@ async fn explain_place(app: &Arc<App>, kind: &str, name: &str) -> Answered<api::
     let model = app.model()?;
     let (fleet, now) = (&model.fleet, clock::mono());
     let about = words::place_named(fleet, kind, name).map_err(|known| not_found(kind, name, &known))?;
-    let mut places = words::places(fleet, &model.report, |_, _| true, tidegate_kernel::why::sentence);
+    let mut places = words::places(fleet, &model.report, |_, _| true, tidegate_planner::why::sentence);
     let service = |e: &Endpoint| format!("{}/", fleet.services[e.service.at()].name);
     places.retain(|p| match about {
         Accused::Provider(_) => p.region.strip_prefix(name).is_some_and(|rest| rest.starts_with('/')),
@@ -154,7 +154,7 @@ async fn explain_place(app: &Arc<App>, kind: &str, name: &str) -> Answered<api::
     sentences.extend(general(&model));
     let drains = model.intents.drains.iter().filter(|d| words::concerns(fleet, about, d.scope.into()));
     sentences.extend(drains.map(|d| format!("drain #{} by {}: {}", d.id, d.by.0, d.reason)));
-    let changes = |v| tidegate_kernel::why::would_change(v, &model.state, fleet, now);
+    let changes = |v| tidegate_planner::why::would_change(v, &model.state, fleet, now);
     let would_change = verdict.map(changes).unwrap_or_default();
     let lately = words::lately(fleet, about, &super::history::newest(app).await);
     let concerns = |a: Accused| words::concerns(fleet, about, a);

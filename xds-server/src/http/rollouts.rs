@@ -14,7 +14,7 @@ use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Ask, First, Model, persist};
 use tidegate_domain::Revision;
-use tidegate_record::Rollout;
+use tidegate_store::record::Rollout;
 
 fn line(of: &Rollout, stands: Option<u64>) -> api::RolloutLine {
     let Rollout { id, at, by, reason, from, to, documents, changes, edge, stage, why, ended, .. } = of.clone();

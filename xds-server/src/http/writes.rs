@@ -4,6 +4,7 @@ use super::auth::Caller;
 use super::extract::{Named, Wish, bad};
 use super::{Answered, Refused, broken, render};
 use crate::app::App;
+use crate::cluster::Home;
 use crate::{clock, feed, start};
 use axum::Json;
 use axum::extract::State;
@@ -14,7 +15,6 @@ use tidegate_api::words;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Answer, Ask, First, Input, Model, RampAsk};
 use tidegate_domain::{Fleet, Millis, Plan};
-use tidegate_peers::Home;
 use tidegate_translate::hosts;
 
 /// Grace for open streams where none is named.

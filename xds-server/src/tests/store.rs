@@ -28,17 +28,17 @@ async fn nobody_drives_on_a_store_that_holds_less_than_edges_were_told() -> Resu
     let stands = persist::committed(store)?.context("a plan stands")?.generation;
     let me = Identity { name: "server-1".to_owned(), api: "http://10.0.0.1:8400".to_owned() };
     publish(&stand, stands)?;
-    let led = tidegate_peers::lead(&*stand.app, Claim::default(), &me);
+    let led = crate::cluster::lead(&*stand.app, Claim::default(), &me);
     assert!(matches!(led, Led::Taken { .. }), "{led:?}");
     let term = persist::term(store)?;
     publish(&stand, stands + 1)?;
-    let led = tidegate_peers::lead(&*stand.app, Claim::default(), &me);
+    let led = crate::cluster::lead(&*stand.app, Claim::default(), &me);
     let Led::Unavailable { words } = &led else { bail!("{led:?}") };
     assert!(words.contains("an older copy") && words.contains("xds-server --restore"), "{words}");
     assert_eq!(persist::term(store)?, term, "no term was taken");
     // Whoever follows says so too.
     let (inputs, mut told) = mpsc::channel(16);
-    let watching = tokio::spawn(tidegate_peers::watch(Arc::clone(&stand.app), inputs));
+    let watching = tokio::spawn(crate::cluster::watch(Arc::clone(&stand.app), inputs));
     let first = told.recv().await;
     watching.abort();
     assert!(matches!(first, Some(Input::Looked(StoreState::Older { .. }))), "{first:?}");

@@ -10,6 +10,7 @@ pub use medium::{Backend, Medium};
 use crate::Clock;
 use crate::api::{HealthMode, LeaseId, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys};
 use crate::error::{Changed, Reason, StoreError};
+use crate::record::{BlobHash, Row};
 use crate::watch::Watch;
 use medium::Files;
 use owner::Owner;
@@ -20,7 +21,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tidegate_domain::Millis;
-use tidegate_record::{BlobHash, Row};
 
 /// Requests that may wait for the store's thread; more wait at their callers.
 const REQUESTS: usize = 256;

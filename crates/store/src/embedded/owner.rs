@@ -7,6 +7,7 @@ use super::tables::{self, Fail, HistoryLimits};
 use crate::Clock;
 use crate::api::{HealthMode, LeaseId, StoreHealth, Txn, TxnOutcome, Urgency};
 use crate::error::{Changed, Reason, StoreError};
+use crate::record::{Batch, BlobHash, Row};
 use crate::watch::{Hub, Watch};
 use redb::{Database, Durability, ReadTransaction, ReadableDatabase, WriteTransaction};
 use std::collections::BTreeMap;
@@ -14,7 +15,6 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_domain::{Millis, Mono};
-use tidegate_record::{Batch, BlobHash, Row};
 
 /// How long a full or failing disk is left alone before it is tried again.
 const TRY_AGAIN: Millis = Millis(5_000);

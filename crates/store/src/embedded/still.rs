@@ -3,10 +3,10 @@
 use super::tables::{self, Fail};
 use crate::api::Snapshot;
 use crate::error::{Changed, Reason, StoreError};
+use crate::record::{BlobHash, Row};
 use redb::ReadTransaction;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tidegate_record::{BlobHash, Row};
 
 /// A read transaction: what is written later takes other pages.
 pub(crate) struct Still {

@@ -2,13 +2,13 @@
 
 use crate::api::{LeaseId, Op, Txn, TxnOutcome};
 use crate::error::StoreError;
-use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
-use std::ops::Bound;
-use tidegate_domain::Millis;
-use tidegate_record::{
+use crate::record::{
     Batch, BlobHash, LeaseRow, RecordError, Row, decode_batch, decode_lease, decode_row, encode_batch, encode_lease,
     encode_row,
 };
+use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
+use std::ops::Bound;
+use tidegate_domain::Millis;
 
 /// The format of these tables, behind redb's own.
 pub(crate) const FORMAT: u64 = 1;

@@ -3,6 +3,7 @@
 //! `machine.rs` over the same tables, status book and body.
 
 mod admission;
+mod behind;
 mod body;
 mod engine;
 #[cfg(all(feature = "lrs", any(test, feature = "fuzzing")))]
@@ -24,6 +25,7 @@ mod corpus;
 pub use admission::{
     AckEvent, Admission, AdmitAll, ChannelObserver, Denied, Event, NackEvent, NoObserver, NodeInfo, Observer, PeerInfo,
 };
+pub use behind::Behind;
 pub use body::AdsService;
 pub use engine::{Clock, Elsewhere, Engine, EngineConfig, Limits, Progress, PublishError, TokioClock, Vouched};
 pub use machine::{Answer, StreamMachine, StreamRefusal};

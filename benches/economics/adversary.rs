@@ -1,0 +1,145 @@
+//! Prices that are made by somebody who sees where the load stands: 15 days, 2, 3 and 9 sites, every cost of a move.
+
+use crate::gates::Gates;
+use crate::sparring::{Model, advice};
+use rand::RngExt;
+use rayon::prelude::*;
+use tidegate::backtest::baseline::{Baseline, Player};
+use tidegate::backtest::case::Case;
+use tidegate::backtest::fleets::{self, MIGRATIONS, ON_DEMAND, SPOT};
+use tidegate::backtest::oracle::{Game, Oracle};
+use tidegate::backtest::replay::Shell;
+use tidegate::backtest::summary::Spread;
+use tidegate::backtest::tables::Table;
+use tidegate::backtest::{DAY, Error, Policy, money, seeded};
+use tidegate_domain::{Millis, Signal, Wall};
+use tidegate_planner::weigh::Price;
+
+pub(crate) const TICK: Millis = Millis(195_000);
+const TICKS: usize = (15 * DAY.0 / TICK.0) as usize;
+const ROUNDS: usize = 6;
+const RIVALS: [Baseline; 4] = [Baseline::StaticHome, Baseline::FourHour, Baseline::RentOrBuy, Baseline::WorkFunction];
+
+#[derive(Debug, Clone, Copy)]
+enum Adversary {
+    /// No spot machines wherever the load is.
+    Cruel,
+    /// The same from half an hour after its arrival.
+    Late,
+    /// Gaps that cost as much as a move and end when it leaves; between them as long a calm, and half an hour.
+    BreakEven,
+    /// Its site is up to 3 % dearer than the others.
+    NearTies,
+    /// Its site is 35 % dearer for eight hours from its arrival, and again if it is still there.
+    Surge,
+}
+
+/// With the worst ratio of the model in which the rule was designed.
+const ALL: [(Adversary, &str, f64); 5] = [
+    (Adversary::Cruel, "cruel", 3.63),
+    (Adversary::Late, "dear after 30 min", 3.43),
+    (Adversary::BreakEven, "break-even spells", 2.94),
+    (Adversary::NearTies, "near ties", 1.03),
+    (Adversary::Surge, "+35 % for 8 h", 1.76),
+];
+
+pub(crate) fn all(policy: &Policy, gates: &mut Gates) -> Result<Table, Error> {
+    let names = ["tidegate, 6 rounds of best response", "tidegate, watched in every tick"]
+        .into_iter()
+        .chain(RIVALS.map(Baseline::name));
+    let mut rows: Vec<Vec<String>> = names.map(|name| vec![name.to_owned()]).collect();
+    for (adversary, name, most) in ALL {
+        let bouts = [2, 3, 9].map(|sites| MIGRATIONS.map(|migration| Bout { adversary, sites, migration })).concat();
+        let ratios: Vec<Vec<f64>> = bouts.par_iter().map(|bout| bout.ratios(policy)).collect::<Result<_, _>>()?;
+        let spreads: Vec<Spread> =
+            (0..rows.len()).filter_map(|player| Spread::of(ratios.iter().map(|r| r[player]))).collect();
+        gates.at_most(&format!("adversary, {name}: worst"), spreads[0].worst, most);
+        rows.iter_mut().zip(spreads).for_each(|(row, s)| row.push(format!("{:.2} / {:.2}", s.mean, s.worst)));
+    }
+    Ok(Table::new("Adversaries (generated): mean / worst", &format!("player|{}", ALL.map(|a| a.1).join("|")), rows))
+}
+
+fn costs(prices: &[Price]) -> Vec<i128> {
+    prices.iter().map(|price| price.now().over(TICK).0).collect()
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Bout {
+    adversary: Adversary,
+    sites: usize,
+    migration: f64,
+}
+
+/// By tick: the prices, and where the player went on seeing them.
+type Played = (Vec<Vec<Price>>, Vec<usize>);
+
+impl Bout {
+    fn ratios(self, policy: &Policy) -> Result<Vec<f64>, Error> {
+        let game = Game::uniform(self.sites, money(self.migration).0, TICK);
+        let ratio = |(trace, sites): Played| {
+            let game = Game { costs: trace.iter().flat_map(|prices| costs(prices)).collect(), ..game.clone() };
+            game.cost(&sites.into_iter().enumerate().collect()) as f64 / game.cost(&Oracle::Optimum.route(&game)) as f64
+        };
+        // Each round is made against the forecasts of the round before; the controller then meets the last as any other trace.
+        let trace = (0..ROUNDS).fold(Vec::new(), |before, _| {
+            let (advice, mut model) = (advice(&before, game.moves[0][1]), Model::new(&game));
+            self.against(|tick, prices| model.play(prices, &costs(prices), advice.get(tick))).0
+        });
+        let sites: Vec<_> = (0..self.sites).map(|n| fleets::site("cloud", &format!("us-{n}"))).collect();
+        let case = Case::new(fleets::made_up(&sites, 0, &[self.migration], TICK), TICKS);
+        let mut fixed = product(&case, policy)?;
+        let went = trace.iter().enumerate().map(|(tick, prices)| fixed(tick, prices)).collect();
+        let rivals = RIVALS.map(|rule| {
+            let mut player = Player::new(rule, &game);
+            self.against(|_, prices| {
+                player.play(&costs(prices));
+                player.walker.at
+            })
+        });
+        Ok([(trace, went), self.against(product(&case, policy)?)].into_iter().chain(rivals).map(ratio).collect())
+    }
+
+    fn against(self, mut play: impl FnMut(usize, &[Price]) -> usize) -> Played {
+        let (spot, ticks) =
+            (ON_DEMAND * SPOT, |hours: f64| (hours * Millis::HOUR.0 as f64 / TICK.0 as f64).ceil() as usize);
+        let calm = Price { up: money(spot), down: money(ON_DEMAND), available: true, carbon: 0, until: Wall(0) };
+        let (gap, half_hour) = (ticks(self.migration / (ON_DEMAND - spot)), ticks(0.5));
+        let (mut at, mut stood, mut surges, mut rng) = (0, 0, vec![0; self.sites], seeded(1));
+        let one = |tick: usize| {
+            let mut prices = vec![calm; self.sites];
+            match self.adversary {
+                Adversary::Cruel => prices[at].available = false,
+                Adversary::Late => prices[at].available = stood < half_hour,
+                Adversary::BreakEven => prices[at].available = stood % (2 * gap + half_hour) < gap + half_hour,
+                Adversary::NearTies => prices[at].up = money(spot * rng.random_range(1.0..1.03)),
+                Adversary::Surge => {
+                    if stood == 0 || surges[at] <= tick {
+                        surges[at] = tick + ticks(8.0);
+                    }
+                    prices
+                        .iter_mut()
+                        .zip(&surges)
+                        .filter(|(_, until)| **until > tick)
+                        .for_each(|(p, _)| p.up = money(spot * 1.35));
+                }
+            }
+            let to = play(tick, &prices);
+            (at, stood) = (to, if to == at { stood + 1 } else { 0 });
+            (prices, at)
+        };
+        (0..TICKS).map(one).unzip()
+    }
+}
+
+fn product(case: &Case, policy: &Policy) -> Result<impl FnMut(usize, &[Price]) -> usize, Error> {
+    let (mut shell, mut known) = (Shell::start(case, policy)?, Vec::new());
+    Ok(move |tick: usize, prices: &[Price]| {
+        let new = prices.iter().enumerate().filter(|(at, price)| known.get(*at) != Some(*price));
+        let told = new.flat_map(|(at, p)| {
+            [Signal::Spot(p.up), Signal::Available(p.available)].map(|s| case.reading(tick, at.into(), s))
+        });
+        shell.advance(case.time(tick), &told.collect::<Vec<_>>());
+        prices.clone_into(&mut known);
+        shell.done().paths.values().find_map(|path| path.last()).expect("a plan stands").weights[0].region.at()
+    })
+}

@@ -1,0 +1,120 @@
+//! `cargo xtask bench economics`: how close the controller comes to the best in hindsight, gate by gate (`docs/backtest.md`).
+
+mod adversary;
+mod designed;
+mod gates;
+mod ratios;
+mod sparring;
+mod speed;
+
+use clap::{Parser, ValueEnum};
+use gates::Gates;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use tidegate::backtest::{Error, Options, Policy, Report, Traces};
+
+/// As in the operator's command.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// All days, and the reference rows.
+    Whole,
+    /// The first two thirds of the longest file and the first half of every other.
+    Tuning,
+    /// The other days.
+    Rest,
+    /// A shuffled future, and forbidden places that are cheaper.
+    Conduct,
+    /// Prices that are made against the rule.
+    Adversaries,
+    /// 200 services for 45 days, and Rego.
+    Speed,
+}
+
+#[derive(Debug, Parser)]
+#[command(bin_name = "cargo xtask bench economics")]
+struct Cli {
+    /// A folder of traces; without it a month is generated.
+    #[arg(long, value_name = "DIR")]
+    traces: Option<PathBuf>,
+    /// Hold all days to the gates of days that were kept aside. That is done anyway with any traces but the two that were tuned on.
+    #[arg(long)]
+    unseen: bool,
+    /// Spot is to be had where a trace counts so many machines.
+    #[arg(long, default_value_t = 1)]
+    need: u32,
+    /// Of generated traces, synthetic prices and the draw of short lives: try several to see how far the tails spread.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Only these parts, by commas.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<Part>,
+    /// Write the tables and every cell there.
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Write one page with plots there.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Fail if a gate is missed.
+    #[arg(long)]
+    strict: bool,
+    /// Cargo says so.
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+fn main() -> ExitCode {
+    // `cargo test --all-targets` starts it too, with the arguments of tests.
+    if std::env::args().all(|arg| arg != "--bench") {
+        return ExitCode::SUCCESS;
+    }
+    let Err(error) = run(&Cli::parse()) else { return ExitCode::SUCCESS };
+    eprintln!("economics: {error}");
+    if let Some(Error::Input { mend, .. }) = error.downcast_ref() {
+        eprintln!("next: {mend}");
+    }
+    ExitCode::FAILURE
+}
+
+fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
+    let traces = cli.traces.as_deref().map_or_else(|| Ok(Traces::generated(cli.seed)), Traces::read)?;
+    if traces.availability.is_empty() {
+        return Err("the bench needs a trace of availability; `tidegate backtest` replays readings".into());
+    }
+    let (policy, options) = (Policy::shipped()?, Options { fleet: None, sweep: true, need: cli.need, seed: cli.seed });
+    let designed = designed::on(&traces.availability);
+    let unseen = cli.unseen || (cli.traces.is_some() && !designed);
+    let (mut gates, mut tables, mut studies) = (Gates::default(), Vec::new(), Vec::new());
+    for part in Part::value_variants().iter().copied().filter(|part| cli.only.is_empty() || cli.only.contains(part)) {
+        eprintln!("economics: {part:?}");
+        let recorded = cli.traces.is_some() && !matches!(part, Part::Adversaries | Part::Speed);
+        gates.source = if recorded { "recorded" } else { "generated" };
+        match part {
+            Part::Tuning | Part::Rest if unseen => {}
+            Part::Whole | Part::Tuning | Part::Rest => {
+                let study = ratios::study(&traces, part, &options, &policy)?;
+                if part == Part::Whole && !unseen && designed {
+                    ratios::reference(&study, &mut gates);
+                }
+                tables.push(ratios::judge(&study, unseen || part == Part::Rest, &mut gates));
+                studies.push(study);
+            }
+            Part::Conduct => ratios::conduct(&traces, &options, &policy, &mut gates)?,
+            Part::Adversaries => tables.push(adversary::all(&policy, &mut gates)?),
+            Part::Speed => speed::all(&mut gates)?,
+        }
+    }
+    traces.notes.iter().for_each(|note| println!("{note}"));
+    tables.insert(0, gates.table());
+    tables.iter().for_each(|table| println!("{table}"));
+    let report = Report::of(&traces, &policy, studies);
+    let write =
+        |file: &PathBuf, text: String| std::fs::write(file, text).map_err(|e| format!("{}: {e}", file.display()));
+    cli.json
+        .iter()
+        .try_for_each(|file| write(file, serde_json::json!({ "tables": tables, "report": report }).to_string()))?;
+    cli.html.iter().try_for_each(|file| write(file, report.html(&tables)))?;
+    if cli.strict && gates.missed > 0 { Err("not every gate is met".into()) } else { Ok(()) }
+}

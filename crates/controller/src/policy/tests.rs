@@ -1,0 +1,365 @@
+//! The shipped policy, policies that fail in every way, and the mask's rules.
+
+use super::*;
+use proptest::prelude::*;
+use std::collections::BTreeSet;
+use tidegate_domain::{
+    Area, AreaIx, Bps, Check, CheckKind, Class, ClassIx, ClassMatch, Fleet, Jurisdiction, Listener, Mask, MilliRps,
+    Millis, MoveKind, Name, Permitted, PicoDollars, PolicyAnswer, Provider, ProviderIx, Region, RegionName, Route,
+    Service, ServiceIx,
+};
+
+const SHIPPED: &str = include_str!("../../../../config/policy/residency.rego");
+const SHIPPED_TESTS: &str = include_str!("../../../../config/policy/residency_test.rego");
+
+fn files(text: &str) -> Vec<(String, String)> {
+    vec![("residency.rego".to_owned(), text.to_owned())]
+}
+fn bundle(text: &str) -> Bundle {
+    Bundle::compile(files(text)).unwrap_or_else(|e| panic!("{e}"))
+}
+/// A policy with `body` as its rules.
+fn rules(body: &str) -> String {
+    format!("package tidegate.residency\n\nimport rego.v1\n\n{body}\n")
+}
+fn name(text: &str) -> Name {
+    Name::new(text).expect("name")
+}
+fn law(text: &str) -> Jurisdiction {
+    Jurisdiction::new(text).expect("country")
+}
+
+/// One service with classes `eu` {DE, NL} and `open`, regions in DE, NL and BE.
+fn fleet() -> Fleet {
+    let region = |provider: usize, full: &str, place: &str| Region {
+        name: RegionName::new(full).expect("region"),
+        provider: ProviderIx::from(provider),
+        jurisdiction: law(place),
+        area: AreaIx(0),
+        zone: None,
+        capacity: MilliRps(1),
+        safe_utilisation: Bps::FULL,
+        cost_per_million: PicoDollars(0),
+        vantage_only: false,
+    };
+    let class = |text: &str, permitted: Permitted| Class {
+        name: name(text),
+        service: ServiceIx(0),
+        permitted,
+        matched_by: ClassMatch::Host(text.to_owned()),
+        client_can_set: true,
+        priority: 0,
+        demand: Vec::new(),
+        provider_share_max: Bps::FULL,
+        migration_cost: PicoDollars(0),
+    };
+    let service = Service {
+        name: name("payroll"),
+        listener: Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 80 },
+        domains: vec!["*".to_owned()],
+        routes: vec![Route { prefix: "/".to_owned(), timeout: Millis(1), per_try_timeout: Millis(1), retries: 0 }],
+        classes: vec![ClassIx(0), ClassIx(1)],
+        unmatched: None,
+        check: Check {
+            kind: CheckKind::Tcp,
+            interval: Millis(500),
+            timeout: Millis(500),
+            unhealthy_after: 2,
+            healthy_after: 2,
+            user_path: None,
+        },
+    };
+    Fleet {
+        providers: vec![Provider { name: name("aws") }, Provider { name: name("gcp") }],
+        areas: vec![Area { name: name("europe"), rings: vec![vec![AreaIx(0)]] }],
+        regions: vec![
+            region(0, "aws/de", "DE"),
+            region(0, "aws/nl", "NL"),
+            region(1, "gcp/be", "BE"),
+            region(1, "gcp/nl", "NL"),
+        ],
+        services: vec![service],
+        classes: vec![
+            class("eu", Permitted::Only(BTreeSet::from([law("DE"), law("NL")]))),
+            class("open", Permitted::Anywhere),
+        ],
+        ..Fleet::default()
+    }
+}
+
+#[test]
+fn the_shipped_policy_follows_the_permitted_sets() {
+    let (fleet, bundle) = (fleet(), bundle(SHIPPED));
+    let out = bundle.mask(&fleet, None);
+    assert_eq!(out.faults, []);
+    // 2 classes × 3 countries × 3 kinds: NL is asked once though two regions stand there.
+    assert_eq!((out.mask.answers.len(), out.decisions.len()), (18, 18));
+    for kind in MoveKind::ALL {
+        for place in ["DE", "NL", "BE"] {
+            assert_eq!(out.mask.allows(ClassIx(0), law(place), kind), place != "BE");
+            assert!(out.mask.allows(ClassIx(1), law(place), kind));
+        }
+    }
+    let why = out.mask.reason(ClassIx(0), law("BE"), MoveKind::Safety);
+    assert_eq!(why, "payroll/eu may be in DE, NL only, and BE is not among them");
+    assert!(out.decisions.iter().all(|d| d.bundle == bundle.hash() && d.origin == Origin::Evaluated));
+    assert!(!out.decisions.iter().any(|d| d.widening_refused));
+}
+
+#[test]
+fn denial_of_one_class_binds_all_that_share_its_pods() {
+    use tidegate_domain::{Cluster, DeploymentName, Placement, PodPool, Reach, Scaler, WorkloadRole};
+    let (mut fleet, zero) = (fleet(), Millis(0));
+    let (region, reach) = (1.into(), Reach::Pods);
+    let cluster = Cluster { name: name("nl"), region, pods_max: 1, start_rate: 1, reach, node_autoscaling: false };
+    fleet.kubernetes.clusters.push(cluster);
+    fleet.kubernetes.placements.push(Placement {
+        name: "payroll/eu".to_owned(),
+        classes: vec![ClassIx(0), ClassIx(1)],
+        deployment: DeploymentName { namespace: "pay".to_owned(), name: "api".to_owned() },
+        role: WorkloadRole::Worker { replicas: 1, safe_to_run_twice: false },
+        scaled_by: Scaler::Tidegate,
+        min_replicas: 0,
+        move_within: None,
+        start_time: zero,
+        ready_timeout: zero,
+        scale_down_after: zero,
+    });
+    fleet.kubernetes.pools.push(PodPool { placement: 0.into(), cluster: 0.into(), endpoint: Some(0.into()) });
+    let mask =
+        bundle(&rules(r#"decision := {"allow": input.class == "open", "reason": "audit"}"#)).mask(&fleet, None).mask;
+    assert!(!mask.allows(ClassIx(1), law("NL"), MoveKind::Safety));
+    assert_eq!(mask.reason(ClassIx(1), law("NL"), MoveKind::Safety), "shares its pods with payroll/eu: audit");
+    assert!(mask.allows(ClassIx(1), law("DE"), MoveKind::Safety));
+}
+
+#[test]
+fn answers_are_kept_by_question_and_not_logged_twice() {
+    let (mut fleet, bundle) = (fleet(), bundle(SHIPPED));
+    let first = bundle.mask(&fleet, None);
+    let again = bundle.mask(&fleet, Some(&first.mask));
+    assert_eq!(again.mask, first.mask);
+    assert_eq!(again.decisions, []);
+    // A fact of one class changes: only its nine questions are asked.
+    fleet.classes[0].priority = 1;
+    assert_eq!(bundle.mask(&fleet, None).decisions.len(), 9);
+}
+
+#[test]
+fn the_question_is_canonical() {
+    assert_eq!(
+        question(&fleet(), ClassIx(0), law("NL"), MoveKind::Economic),
+        r#"{"class":"eu","client_can_set":true,"kind":"economic","permitted":{"anywhere":false,"countries":["DE","NL"]},"place":{"jurisdiction":"NL","providers":["aws","gcp"]},"priority":0,"service":"payroll","version":1}"#
+    );
+}
+
+#[test]
+fn the_hash_is_of_names_and_texts_whatever_their_order() {
+    let a = ("a.rego".to_owned(), SHIPPED.to_owned());
+    let b = ("b.rego".to_owned(), "package tidegate.more\n".to_owned());
+    let one = Bundle::compile(vec![a.clone(), b.clone()]).expect("compiles").hash();
+    assert_eq!(one, Bundle::compile(vec![b, a.clone()]).expect("compiles").hash());
+    assert_ne!(one, Bundle::compile(vec![a]).expect("compiles").hash());
+}
+
+#[test]
+fn the_shipped_rego_tests_pass_and_a_changed_policy_fails_them() {
+    let tests = vec![("residency_test.rego".to_owned(), SHIPPED_TESTS.to_owned())];
+    let got = run_tests(&bundle(SHIPPED), &tests).unwrap_or_else(|e| panic!("{e}"));
+    assert_eq!(got.len(), 5);
+    assert!(got.iter().all(|t| t.passed), "{got:#?}");
+    let changed = bundle(&SHIPPED.replace("permitted if input.permitted.anywhere", "permitted if true"));
+    let got = run_tests(&changed, &tests).unwrap_or_else(|e| panic!("{e}"));
+    assert!(got.iter().any(|t| !t.passed && !t.what.is_empty()), "{got:#?}");
+}
+
+#[test]
+fn two_tests_of_one_name_are_refused() {
+    let tests = [("t.rego".to_owned(), "package t\ntest_a if true\ntest_a if false\n".to_owned())];
+    let said = run_tests(&bundle(SHIPPED), &tests).expect_err("refused").to_string();
+    assert!(said.starts_with("t.rego:3: `data.t.test_a` is defined twice"), "{said}");
+}
+
+#[test]
+fn a_bundle_that_cannot_be_asked_is_refused_at_load() {
+    let refused = |text: &str| Bundle::compile(files(text)).map(|_| ()).expect_err("refused").to_string();
+    assert!(Bundle::compile(Vec::new()).is_err());
+    let syntax = refused(&rules("decision := {"));
+    assert!(syntax.starts_with("residency.rego:"), "{syntax}");
+    // What the compiler leaves to evaluation is a fault of the first mask, which a load refuses as well.
+    for late in ["{\"allow\": x, \"reason\": \"\"}", "{\"allow\": no_such_function(1), \"reason\": \"\"}"] {
+        if let Ok(bundle) = Bundle::compile(files(&rules(&format!("decision := {late}")))) {
+            let out = bundle.mask(&fleet(), None);
+            assert_eq!(out.faults.len(), 18, "{late}");
+            assert!(out.mask.answers.values().all(|a| !a.allow), "{late}");
+        }
+    }
+    let impure = refused(&rules("decision := {\"allow\": rand.intn(\"a\", 2) == 0, \"reason\": \"dice\"}"));
+    assert_eq!(impure, "residency.rego:5: `rand.intn` is refused; an answer must depend on the question alone");
+    let clock = refused(&rules("decision := {\"allow\": time.now_ns() > 0, \"reason\": \"now\"}"));
+    assert!(clock.contains("`time.now_ns` is refused"), "{clock}");
+    assert!(refused(&rules("answer := 1")).contains("no file declares `decision`"));
+    assert!(refused(&format!("{SHIPPED}#{}", "x".repeat(SIZE_MAX_BYTES))).contains("shorten it"));
+}
+
+/// Policies that fail when they are asked about BE, and their complaint.
+fn failing() -> Vec<(String, &'static str)> {
+    let but = |answer: &str| {
+        rules(&format!(
+            "decision := {{\"allow\": true, \"reason\": \"\"}} if input.place.jurisdiction != \"BE\"\n\
+             decision := {answer} if input.place.jurisdiction == \"BE\""
+        ))
+    };
+    vec![
+        (but("1 / (count(input.class) - count(input.class))"), "residency.rego:6: "),
+        (but("\"yes\""), "no object"),
+        (but("{\"allow\": true}"), "`reason` is missing"),
+        (but("{\"allow\": \"true\", \"reason\": \"\"}"), "`allow` is missing or no boolean"),
+        (but("{\"allow\": true, \"reason\": 7}"), "`reason` is missing or no string"),
+        (but("{\"allow\": true, \"reason\": \"\", \"also\": 1}"), "a key that is not known"),
+        (but("{\"allow\": false, \"reason\": \" \"}"), "a denial without a reason"),
+        (but("object.get(input, \"nothing\", {\"allow\": true, \"reason\": input.nothing})"), "undefined"),
+        (rules("decision := {\"allow\": true, \"reason\": \"\"} if input.place.jurisdiction != \"BE\""), "undefined"),
+    ]
+}
+
+#[test]
+fn a_policy_that_fails_denies_where_nothing_stood_before() {
+    let fleet = fleet();
+    for (text, complaint) in failing() {
+        let out = bundle(&text).mask(&fleet, None);
+        // Two classes, three kinds, one country.
+        assert_eq!(out.faults.len(), 6, "{text}");
+        for fault in &out.faults {
+            assert!(fault.what.contains(complaint) && !fault.stands, "{text}\n{fault:?}");
+        }
+        for kind in MoveKind::ALL {
+            assert!(!out.mask.allows(ClassIx(1), law("BE"), kind), "{text}");
+            assert!(out.mask.reason(ClassIx(1), law("BE"), kind).starts_with("policy failed: "), "{text}");
+            assert!(out.mask.allows(ClassIx(1), law("DE"), kind), "{text}");
+        }
+        assert_eq!(out.decisions.iter().filter(|d| d.origin == Origin::Denied).count(), 6, "{text}");
+    }
+}
+
+#[test]
+fn the_last_answer_stands_but_only_narrows() {
+    let fleet = fleet();
+    for (text, _) in failing() {
+        let bundle = bundle(&text);
+        let allow = PolicyAnswer { allow: true, reason: String::new() };
+        let mut before = Mask { bundle: bundle.hash(), ..Mask::default() };
+        for class in [0, 1] {
+            for kind in MoveKind::ALL {
+                before.answers.insert((ClassIx(class), law("BE"), kind), allow.clone());
+            }
+        }
+        let out = bundle.mask(&fleet, Some(&before));
+        assert!(out.faults.iter().all(|f| f.stands), "{text}");
+        for kind in MoveKind::ALL {
+            assert!(out.mask.allows(ClassIx(1), law("BE"), kind), "{text}");
+            // The mask before allowed it, the configuration never did.
+            assert!(!out.mask.allows(ClassIx(0), law("BE"), kind), "{text}");
+        }
+        // Another bundle's answers are nobody's.
+        before.bundle = [7; 32];
+        assert!(!bundle.mask(&fleet, Some(&before)).mask.allows(ClassIx(1), law("BE"), MoveKind::Safety), "{text}");
+    }
+}
+
+#[test]
+fn a_policy_cannot_widen() {
+    let out = bundle(&rules("decision := {\"allow\": true, \"reason\": \"\"}")).mask(&fleet(), None);
+    assert_eq!(out.faults, []);
+    assert!(!out.mask.allows(ClassIx(0), law("BE"), MoveKind::Safety));
+    assert_eq!(out.mask.reason(ClassIx(0), law("BE"), MoveKind::Safety), "the configuration does not permit BE");
+    let refused: Vec<_> = out.decisions.iter().filter(|d| d.widening_refused).collect();
+    assert_eq!(refused.len(), 3);
+    assert!(refused.iter().all(|d| d.class == "payroll/eu" && d.place == law("BE")));
+}
+
+#[test]
+fn a_policy_can_narrow_by_kind_of_move() {
+    let text = rules(
+        "decision := {\"allow\": true, \"reason\": \"\"} if input.kind == \"safety\"\n\
+         decision := {\"allow\": false, \"reason\": \"only in need\"} if input.kind != \"safety\"",
+    );
+    let mask = bundle(&text).mask(&fleet(), None).mask;
+    assert!(mask.allows(ClassIx(0), law("DE"), MoveKind::Safety));
+    assert_eq!(mask.reason(ClassIx(0), law("DE"), MoveKind::Economic), "only in need");
+}
+
+#[test]
+fn endless_work_is_cut_off_and_denied() {
+    let text = rules(
+        "decision := {\"allow\": n > 0, \"reason\": \"\"} if {\n\
+         \tn := count([1 | some x in numbers.range(1, 3000); some y in numbers.range(1, 3000); x * y == 7])\n}",
+    );
+    let mut fleet = fleet();
+    fleet.classes.truncate(1);
+    fleet.regions.truncate(1);
+    let out = bundle(&text).mask(&fleet, None);
+    assert_eq!(out.faults.len(), 3, "{:?}", out.decisions);
+    assert!(!out.mask.allows(ClassIx(0), law("DE"), MoveKind::Safety));
+}
+
+#[test]
+fn recursion_is_a_fault_not_a_crash() {
+    let function = rules("f(x) := f(x)\n\ndecision := {\"allow\": f(1), \"reason\": \"\"}");
+    let refused = Bundle::compile(files(&function)).expect_err("recursive").to_string();
+    assert_eq!(refused, "residency.rego:5: `f` can come to call itself; Rego knows no recursion");
+    // A rule that needs itself is found by the engine, at load or when it is asked.
+    let rule = rules("a := b\n\nb := a\n\ndecision := {\"allow\": a, \"reason\": \"\"}");
+    match Bundle::compile(files(&rule)) {
+        Err(error) => assert!(!error.to_string().is_empty()),
+        Ok(bundle) => assert!(!bundle.mask(&fleet(), None).faults.is_empty()),
+    }
+}
+
+#[test]
+fn deep_nesting_is_refused_not_a_crash() {
+    let deep = rules(&format!("decision := {}1{}", "[".repeat(50_000), "]".repeat(50_000)));
+    assert!(Bundle::compile(files(&deep)).is_err());
+}
+
+/// The gate is p99 ≤ 1 ms in a release build; a debug build has to stay within a loose multiple of it.
+#[test]
+fn an_evaluation_is_fast() {
+    let (mut fleet, bundle) = (fleet(), bundle(SHIPPED));
+    let mut nanos: Vec<u128> = Vec::new();
+    for priority in 0..200 {
+        fleet.classes[0].priority = priority;
+        #[expect(clippy::disallowed_methods, reason = "the test measures the evaluation's time limit from outside")]
+        let begun = std::time::Instant::now();
+        let asked = bundle.mask(&fleet, None).decisions.len() as u128;
+        nanos.push(begun.elapsed().as_nanos() / asked.max(1));
+    }
+    nanos.sort_unstable();
+    println!("per evaluation: p50 {} µs, p99 {} µs", nanos[100] / 1000, nanos[198] / 1000);
+    assert!(nanos[100] < 5_000_000, "half of the evaluations took over 5 ms");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+    /// Whatever a policy answers and whatever stood before, nothing outside a permitted set is ever allowed.
+    #[test]
+    fn no_policy_and_no_memory_widens(allowed in prop::collection::btree_set(0_usize..3, 0..4), broken in 0_usize..3,
+        before in any::<bool>()) {
+        let places = ["DE", "NL", "BE"];
+        let list: Vec<String> = allowed.iter().map(|i| format!("\"{}\"", places[*i])).collect();
+        let text = rules(&format!(
+            "decision := {{\"allow\": true, \"reason\": \"\"}} if {{\n\tinput.place.jurisdiction in [{}]\n\
+             \tinput.place.jurisdiction != \"{}\"\n}}", list.join(", "), places[broken]));
+        let (fleet, bundle) = (fleet(), bundle(&text));
+        let mut last = Mask { bundle: bundle.hash(), ..Mask::default() };
+        for place in places {
+            let answer = PolicyAnswer { allow: true, reason: String::new() };
+            last.answers.insert((ClassIx(0), law(place), MoveKind::Safety), answer);
+        }
+        let out = bundle.mask(&fleet, before.then_some(&last));
+        for (class, place, kind) in out.mask.answers.keys() {
+            prop_assert!(!out.mask.allows(*class, *place, *kind) || fleet.permits(*class,
+                fleet.regions.iter().position(|r| r.jurisdiction == *place).expect("a region").into()));
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! How long findings took, as the metrics are told: counted from when enough agreed, and by nobody who could not vote.
+
+use crate::world::*;
+use std::collections::BTreeSet;
+use tidegate_domain::*;
+
+fn settled() -> World {
+    let mut w = World::settled(payroll(&[]));
+    w.run(20_000);
+    assert!(w.detected.is_empty(), "nothing was called down that lived: {:?}", w.detected);
+    w
+}
+
+fn vantage(w: &World, name: &str) -> usize {
+    w.fleet().vantages.iter().position(|v| v.name.as_str() == name).unwrap()
+}
+
+fn of<'a>(w: &'a World, kind: &'a str, found: &'a str, by: &'a str) -> impl Iterator<Item = Millis> + 'a {
+    w.detected.iter().filter(move |d| (d.kind, d.found, d.by) == (kind, found, by)).map(|d| d.after)
+}
+
+#[test]
+fn a_down_is_counted_from_when_two_providers_agree() {
+    let mut w = settled();
+    w.kill("aws");
+    let died = w.clock;
+    w.until(4_000, "aws down", |w| w.carried("aws") == 0);
+    let took = Millis(w.clock - died);
+    for kind in ["provider", "region", "endpoint"] {
+        let after = of(&w, kind, "down", "probers").max();
+        assert!(after.is_some_and(|after| after < took), "{kind} {after:?} of {took}");
+    }
+    // It comes back, is called well, and its next loss is counted anew.
+    let (first, regions) = (w.detected.len(), of(&w, "region", "down", "probers").count());
+    w.dead.clear();
+    w.run(30_000);
+    assert_eq!(w.detected.len(), first);
+    w.kill("aws");
+    w.run(5_000);
+    assert_eq!(of(&w, "region", "down", "probers").count(), 2 * regions);
+}
+
+#[test]
+fn who_died_with_an_accusation_says_nothing_of_the_next_outage() {
+    let mut w = settled();
+    let (liar, aws) = (vantage(&w, "outside-1"), w.region("aws/us-east-1"));
+    w.blind.insert(liar, BTreeSet::from([aws]));
+    w.run(5_000);
+    w.silent.insert(liar);
+    w.run(120_000);
+    assert!(w.detected.is_empty(), "{:?}", w.detected);
+    w.kill("aws");
+    w.run(5_000);
+    for kind in ["provider", "region", "endpoint"] {
+        let slowest = of(&w, kind, "down", "probers").max();
+        assert!(slowest.is_some_and(|after| after < Millis(2_000)), "{kind}: {slowest:?}");
+    }
+}
+
+/// It was wrong all the time, and right in the end.
+#[test]
+fn one_voice_alone_begins_nothing() {
+    let mut w = settled();
+    let (liar, aws) = (vantage(&w, "outside-1"), w.region("aws/us-east-1"));
+    w.blind.insert(liar, BTreeSet::from([aws]));
+    w.run(60_000);
+    w.kill("aws");
+    w.run(5_000);
+    let slowest = of(&w, "region", "down", "probers").max();
+    assert!(slowest.is_some_and(|after| after < Millis(2_000)), "{slowest:?}");
+}
+
+#[test]
+fn what_is_down_and_for_a_while_unknown_is_found_once() {
+    let mut w = settled();
+    w.kill("aws");
+    w.run(20_000);
+    let regions = of(&w, "region", "down", "probers").count();
+    assert!(regions > 0);
+    // Hardly anybody speaks, then all do again.
+    w.silent = (2..8).collect();
+    w.run(10_000);
+    let unknown = |w: &World| w.model().state.regions.iter().any(|r| r.0 == Health::Unknown);
+    assert!(unknown(&w));
+    w.silent.clear();
+    w.run(10_000);
+    assert!(!unknown(&w));
+    assert_eq!(of(&w, "region", "down", "probers").count(), regions, "{:?}", w.detected);
+}
+
+#[test]
+fn what_the_edges_find_is_told_apart() {
+    let (place, soon) = ("aws/eu-central-1", Millis(10_000));
+    for (per_mille, found) in [(1_000, "down"), (120, "gray")] {
+        let mut w = settled();
+        w.edges = true;
+        w.run(10_000);
+        let at = w.region(place);
+        w.erring.insert(at, per_mille);
+        w.run(12_000);
+        let of_places: Vec<Millis> = of(&w, "place", found, "edges").collect();
+        assert!(of_places.len() == 1 && of_places[0] < soon, "{found}: {:?}", w.detected);
+        assert_eq!(w.detected.iter().filter(|d| d.by == "probers").count(), 0, "{:?}", w.detected);
+    }
+}
+
+#[test]
+fn a_path_that_is_lost_is_told_too() {
+    let mut w = settled();
+    let at = w.region("aws/us-east-1");
+    // All that stand near the German clients, and nobody else.
+    let fleet = w.fleet();
+    let group = fleet.group(&Name::new("edge-de").unwrap()).unwrap();
+    for v in tidegate_planner::health::near(&fleet, group) {
+        w.blind.insert(v.at(), BTreeSet::from([at]));
+    }
+    w.run(10_000);
+    assert!(w.model().findings().iter().any(|f| f.kind == "path"), "{:?}", w.model().findings());
+    let paths: Vec<Millis> = of(&w, "path", "down", "probers").collect();
+    assert!(!paths.is_empty() && paths.iter().all(|after| *after < Millis(3_000)), "{:?}", w.detected);
+}

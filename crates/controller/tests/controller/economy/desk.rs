@@ -1,0 +1,251 @@
+//! A controller, a market and a clock that leaps a minute at a time. Every decision is replayed from its own record.
+
+use crate::economy::support::*;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tidegate_controller::policy::Bundle;
+use tidegate_controller::*;
+use tidegate_domain::*;
+use tidegate_store::record::{BlobHash, EntryBody, decode_entry, replay};
+
+pub(crate) const AWS: RegionIx = RegionIx(0);
+pub(crate) const AZURE: RegionIx = RegionIx(1);
+pub(crate) const GCP: RegionIx = RegionIx(2);
+pub(crate) const BELGIUM: RegionIx = RegionIx(3);
+/// 2026-12-01T00:00:00Z.
+pub(crate) const START: Wall = Wall(1_796_083_200_000);
+
+pub(crate) fn cents(cents: u64) -> PicoDollars {
+    PicoDollars::DOLLAR.part(cents, 100)
+}
+
+/// Services of one machine each that begin at AWS and may not be in Belgium. A region holds eight; a move costs $2.
+pub(crate) fn fleet(services: usize) -> Fleet {
+    let mut b = three_areas()
+        .region("aws/eu-central-1", "DE", "europe", 1_000, 100)
+        .region("azure/westeurope", "NL", "europe", 1_000, 110)
+        .region("gcp/europe-west4", "NL", "europe", 1_000, 120)
+        .region("gcp/europe-west1", "BE", "europe", 1_000, 130)
+        .outside("north/frankfurt", "DE", "europe")
+        .outside("south/munich", "DE", "europe")
+        .group("edge-de", "DE", "europe")
+        .vantage("north-1", "north/frankfurt")
+        .vantage("south-1", "south/munich");
+    for s in 0..services {
+        b = b
+            .service(&format!("s{s}"))
+            .class("eu", only(&["DE", "NL"]), 0, &[("edge-de", 100)])
+            .endpoints_everywhere(5);
+    }
+    let mut fleet = b.build();
+    fleet.classes.iter_mut().for_each(|c| c.migration_cost = cents(200));
+    let pool = |region| Pool {
+        region,
+        list_price: cents(300),
+        spot_share: Bps::FULL,
+        spare: Bps::ZERO,
+        watts: 1_000,
+        carbon: Some(0),
+    };
+    fleet.economics = Some(Economics {
+        pools: [AWS, AZURE, GCP, BELGIUM].map(pool).into(),
+        workloads: (0..services).map(|c| Workload::plain(c.into(), rps(100))).collect(),
+        ..Economics::default()
+    });
+    fleet
+}
+
+pub(crate) fn money(fleet: &mut Fleet) -> &mut Economics {
+    fleet.economics.as_mut().unwrap()
+}
+
+/// One step of a move, as its decision replays.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Step {
+    pub(crate) second: u64,
+    pub(crate) made: Move,
+    /// It is the first of its ramp.
+    pub(crate) begins: bool,
+}
+
+pub(crate) struct Desk {
+    pub(crate) fleet: Arc<Fleet>,
+    pub(crate) controller: Controller,
+    pub(crate) start: Wall,
+    pub(crate) second: u64,
+    /// By region, in cents; 0: its feed is silent.
+    pub(crate) spot: [u64; 4],
+    pub(crate) available: [bool; 4],
+    pub(crate) rtt: [u8; 4],
+    pub(crate) dead: Vec<RegionIx>,
+    /// So many endpoints, from the first on, are dead.
+    pub(crate) gone: usize,
+    pub(crate) unseen: Vec<RegionIx>,
+    candidate: Candidate,
+    pub(crate) steps: Vec<Step>,
+    pub(crate) plans: Vec<Arc<Plan>>,
+    /// Of the last decision.
+    pub(crate) input: Option<CycleInput>,
+    blobs: BTreeMap<BlobHash, Vec<u8>>,
+}
+
+impl Desk {
+    pub(crate) fn new(fleet: Fleet, spot: [u64; 4]) -> Self {
+        let fleet = Arc::new(fleet);
+        let policy = vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())];
+        let candidate = Candidate {
+            fleet: Arc::clone(&fleet),
+            bundle: Arc::new(Bundle::compile(policy).unwrap()),
+            sources: Vec::new(),
+        };
+        let loaded = Loaded::empty(candidate.clone(), "");
+        let mut desk = Self {
+            fleet,
+            controller: Controller::new(),
+            start: START,
+            second: 0,
+            spot,
+            available: [true; 4],
+            rtt: [4; 4],
+            dead: Vec::new(),
+            gone: 0,
+            unseen: Vec::new(),
+            candidate,
+            steps: Vec::new(),
+            plans: Vec::new(),
+            input: None,
+            blobs: BTreeMap::new(),
+        };
+        desk.tell(Input::Loaded(Box::new(loaded)));
+        desk
+    }
+    pub(crate) fn now(&self) -> Now {
+        Now { mono: at(self.second * 1_000), wall: self.start + Millis(self.second * 1_000) }
+    }
+    pub(crate) fn tell(&mut self, input: Input) {
+        let effects = self.controller.handle(input, self.now());
+        self.act(effects);
+    }
+    /// Fresh for five minutes.
+    pub(crate) fn read(&mut self, fact: Fact) {
+        let at = self.now().wall;
+        let reading = Reading { fact, at, available_at: at, fresh_until: at + Millis(300_000) };
+        self.tell(Input::Readings(vec![reading.arrive(at).unwrap()]));
+    }
+    pub(crate) fn quote(&mut self, region: RegionIx, signal: Signal) {
+        self.read(Fact::Region(self.fleet.regions[region.at()].name.clone(), signal));
+    }
+    pub(crate) fn evict(&mut self, region: RegionIx, which: std::ops::Range<usize>) {
+        for e in &endpoints_in(&self.fleet, region)[which] {
+            self.read(Fact::Eviction { endpoint: self.fleet.endpoints[e.at()].name.to_string() });
+        }
+    }
+    pub(crate) fn ask(&mut self, ask: Ask) {
+        self.tell(Input::Ask { ticket: Ticket(self.second), by: "ada".to_owned(), reason: "test".to_owned(), ask });
+    }
+    /// The same fleet under another revision.
+    pub(crate) fn reload(&mut self) {
+        let (from, fleet) =
+            (self.fleet.revision, Arc::new(Fleet { revision: Revision([2; 32]), ..(*self.fleet).clone() }));
+        let candidate = Box::new(Candidate { fleet: Arc::clone(&fleet), ..self.candidate.clone() });
+        self.ask(Ask::Reload {
+            candidate,
+            from,
+            removals: Vec::new(),
+            yes_remove: false,
+            accept_gap: true,
+            changes: Vec::new(),
+            first: First::All,
+            dry_run: false,
+        });
+        self.leap(1);
+        assert_eq!(self.model().fleet, fleet);
+        self.fleet = fleet;
+    }
+    pub(crate) fn minutes(&mut self, minutes: u64) {
+        (0..minutes).for_each(|_| self.leap(60));
+    }
+    pub(crate) fn leap(&mut self, seconds: u64) {
+        self.second += seconds;
+        for r in 0..4 {
+            if self.spot[r] > 0 {
+                self.quote(r.into(), Signal::Spot(cents(self.spot[r])));
+                self.quote(r.into(), Signal::Available(self.available[r]));
+            }
+        }
+        let fleet = Arc::clone(&self.fleet);
+        for vantage in &fleet.vantages {
+            let sees = |e: &Endpoint| {
+                if self.dead.contains(&e.region) || fleet.endpoints[..self.gone].contains(e) {
+                    TargetState::Failing
+                } else if self.unseen.contains(&e.region) {
+                    TargetState::Unseen
+                } else {
+                    TargetState::Ok
+                }
+            };
+            self.tell(Input::Report(ReportIn {
+                vantage: vantage.name.to_string(),
+                incarnation: 1,
+                sequence: self.second,
+                revision: fleet.revision.short(),
+                own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+                targets: fleet.endpoints.iter().map(sees).collect(),
+                rtt: fleet.endpoints.iter().map(|e| RttClass(self.rtt[e.region.at()])).collect(),
+                causes: Vec::new(),
+            }));
+        }
+        let effects = self.controller.step(self.now());
+        self.act(effects);
+        let model = self.model();
+        assert_eq!(model.refused, 0, "the linter refused a plan at {} s: {:?}", self.second, model.alarms);
+    }
+    fn act(&mut self, effects: Vec<Effect>) {
+        for effect in effects {
+            match effect {
+                Effect::Persist { number, puts, blobs, .. } => {
+                    self.blobs.extend(blobs);
+                    puts.iter()
+                        .filter(|(key, _)| key.starts_with(keys::JOURNAL))
+                        .for_each(|(_, entry)| self.audit(entry));
+                    self.tell(Input::Stored { number, answer: Stored::Done { revision: number } });
+                }
+                Effect::Publish { plan, .. } => self.plans.push(plan),
+                _ => {}
+            }
+        }
+    }
+    fn audit(&mut self, entry: &[u8]) {
+        let EntryBody::Decision(decision) = decode_entry(entry).unwrap().body else { return };
+        let blob = |hash| self.blobs.get(&hash).cloned();
+        let again = replay(&decision, blob, tidegate_planner::VERSION, tidegate_planner::cycle).unwrap();
+        assert!(again.same, "decision {} does not replay", decision.id);
+        let input = tidegate_store::record::read_input(decision.input, blob).unwrap();
+        for made in again.output.report.moves {
+            let begins =
+                !input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (made.class, made.group, made.kind));
+            self.steps.push(Step { second: self.second, made, begins });
+        }
+        self.input = Some(input);
+    }
+
+    pub(crate) fn model(&self) -> Model {
+        self.controller.model().unwrap()
+    }
+    /// Of a split, by region, in per cent.
+    pub(crate) fn shares(&self, split: usize) -> [u16; 4] {
+        [AWS, AZURE, GCP, BELGIUM].map(|r| (self.plans.last().unwrap().splits[split].share(r).get() + 50) / 100)
+    }
+    /// The minutes in which economic moves began.
+    pub(crate) fn moves(&self) -> Vec<u64> {
+        self.steps.iter().filter(|s| s.begins && s.made.kind == MoveKind::Economic).map(|s| s.second / 60).collect()
+    }
+    #[track_caller]
+    pub(crate) fn waits_for(&self, words: &str) {
+        let waits = self.model().waits();
+        assert!(waits.iter().any(|w| w.contains(words)), "`{words}` is not in {waits:#?}");
+    }
+    pub(crate) fn totals(&self) -> Totals {
+        self.controller.economy().books.accounts[0].totals
+    }
+}

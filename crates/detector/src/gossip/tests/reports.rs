@@ -1,0 +1,473 @@
+//! Vantage reports: reach, digests, order, bounds.
+
+use super::world::{START_MS, World, name};
+use crate::gossip::identity::Id;
+use crate::gossip::report::{REPORT_MAX, decode, encode_digest, encode_full};
+use crate::gossip::spread::{Heard, ReportSpread};
+use crate::gossip::squeeze::{expand, squeeze};
+use crate::gossip::{GossipOutput, OwnReport, PublishError, ReportIn, Role};
+use foca::BroadcastHandler;
+use proptest::prelude::*;
+use std::sync::mpsc::{Receiver, channel};
+use tidegate_domain::{Cause, Mono, Revision, RttClass, TargetState, VantageSelf};
+
+fn states(n: usize, of: impl Fn(usize) -> TargetState) -> OwnReport {
+    OwnReport {
+        revision_short: Revision([7; 32]).short(),
+        own: VantageSelf { references_reached: 3, reference_networks: 2, self_doubt: false },
+        states: (0..n).map(of).collect(),
+        rtt: (0..n).map(|i| RttClass((i % 16) as u8)).collect(),
+        causes: Vec::new(),
+    }
+}
+fn all_ok(n: usize) -> OwnReport {
+    states(n, |_| TargetState::Ok)
+}
+
+fn reports_of(world: &World, vantage: usize) -> Vec<(Mono, usize, &ReportIn)> {
+    let pick = |(at, i, output): &'_ (Mono, usize, GossipOutput)| match output {
+        GossipOutput::Report(report) if report.vantage == name(vantage) => Some((*at, *i)),
+        GossipOutput::Report(_) | GossipOutput::MemberUp(_) | GossipOutput::MemberDown(_) => None,
+    };
+    let with = world.outputs.iter().filter(|entry| pick(entry).is_some());
+    with.filter_map(|(at, i, output)| match output {
+        GossipOutput::Report(report) => Some((*at, *i, report)),
+        GossipOutput::MemberUp(_) | GossipOutput::MemberDown(_) => None,
+    })
+    .collect()
+}
+
+/// Reports of servers' nodes 0, 1 and 2 by probers behind them.
+fn served(n: usize, loss_percent: u32, seed: u64) -> World {
+    let mut world = World::with_servers(n, 3, loss_percent, seed);
+    world.run_until_whole(20_000);
+    world
+}
+
+#[test]
+fn a_change_reaches_every_server_within_half_a_second() {
+    let mut slowest: Vec<u64> = Vec::new();
+    for seed in 0..40 {
+        let mut world = served(32, 5, 100 + seed);
+        for _ in 0..8 {
+            (3..32).for_each(|i| world.publish(i, &all_ok(100)));
+            world.run(250);
+        }
+        world.outputs.clear();
+        let changed = world.now;
+        let worse = states(100, |t| if t % 9 == 0 { TargetState::Failing } else { TargetState::Ok });
+        world.publish(4, &worse);
+        world.run(1_000);
+        let heard = reports_of(&world, 4);
+        let first = |i: usize| heard.iter().find(|(_, at, r)| *at == i && r.states == worse.states).map(|h| h.0);
+        let times: Vec<Option<u64>> = (0..3).map(|i| Some(first(i)?.since(changed).0)).collect();
+        assert!(times.iter().all(Option::is_some), "seed {seed}: {times:?}");
+        slowest.extend(times.iter().flatten().max().copied());
+    }
+    slowest.sort_unstable();
+    eprintln!("a change was known to all three servers within, per trial: {slowest:?} ms");
+    assert!(slowest[39] <= 500, "{slowest:?}");
+}
+
+/// A report that every way lost is said again in full: its digests alone would say nothing.
+#[test]
+fn a_change_that_was_lost_is_said_again() {
+    let mut world = served(6, 0, 9);
+    for _ in 0..8 {
+        world.publish(3, &all_ok(9));
+        world.run(250);
+    }
+    world.outputs.clear();
+    world.cut = Box::new(|from, _| from == 3);
+    let worse = states(9, |_| TargetState::Failing);
+    world.publish(3, &worse);
+    world.run(200);
+    world.cut = Box::new(|_, _| false);
+    let told = reports_of(&world, 3).iter().filter(|h| h.2.states == worse.states).count();
+    assert_eq!(told, 0, "all that was said is lost");
+    for _ in 0..6 {
+        world.publish(3, &worse);
+        world.run(250);
+    }
+    let heard: Vec<usize> = reports_of(&world, 3).iter().filter(|h| h.2.states == worse.states).map(|h| h.1).collect();
+    assert!((0..3).all(|i| heard.contains(&i)), "{heard:?}");
+}
+
+/// A server that a vantage cannot reach hears it by those who can.
+#[test]
+fn a_report_finds_its_way_round_a_cut() {
+    let mut world = served(12, 0, 17);
+    // Vantage 5 and server 0 cannot hear each other.
+    world.cut = Box::new(|from, to| (from, to) == (5, 0) || (from, to) == (0, 5));
+    for _ in 0..40 {
+        world.publish(5, &all_ok(50));
+        world.run(250);
+    }
+    world.outputs.clear();
+    let start = world.now;
+    for _ in 0..80 {
+        world.publish(5, &all_ok(50));
+        world.run(250);
+    }
+    let heard: Vec<Mono> = reports_of(&world, 5).into_iter().filter(|(_, at, _)| *at == 0).map(|h| h.0).collect();
+    let gaps = std::iter::once(&start).chain(&heard).zip(&heard).map(|(a, b)| b.since(*a).0);
+    assert!(gaps.max().is_some_and(|gap| gap <= 1_500), "a report a second: {heard:?}");
+}
+
+/// What reports cost: a vantage says its own to the servers and two probers, and passes on what two others say to it.
+#[test]
+fn reports_cost_a_few_datagrams_a_second() {
+    let mut world = served(33, 0, 23);
+    let beat = |world: &mut World, seconds: u32| {
+        for _ in 0..seconds * 4 {
+            (3..33).for_each(|i| world.publish(i, &all_ok(100)));
+            world.run(250);
+        }
+    };
+    beat(&mut world, 20);
+    let sent =
+        |world: &World| world.live().map(|(_, n)| (n.counters().sent, n.counters().sent_bytes)).collect::<Vec<_>>();
+    let before = sent(&world);
+    beat(&mut world, 60);
+    let after = sent(&world);
+    let (datagrams, bytes) =
+        before.iter().zip(&after).skip(3).fold((0, 0), |(n, b), (x, y)| (n + y.0 - x.0, b + y.1 - x.1));
+    let (datagrams, bytes) = (datagrams as f64 / 30.0 / 60.0, bytes as f64 / 30.0 / 60.0);
+    eprintln!(
+        "three servers, 30 vantages: {datagrams:.1} datagrams and {bytes:.0} bytes a second and vantage, SWIM included"
+    );
+    // Three servers and two probers, twice three passed on, four of SWIM.
+    assert!(datagrams < 17.0, "{datagrams}");
+}
+
+#[test]
+fn digests_keep_reports_fresh_and_silence_ages_them() {
+    let mut world = served(8, 5, 21);
+    for _ in 0..40 {
+        world.publish(4, &all_ok(50));
+        world.run(250);
+    }
+    for i in 0..3 {
+        let heard: Vec<_> = reports_of(&world, 4).into_iter().filter(|(_, at, _)| *at == i).collect();
+        assert!(heard.iter().all(|(_, _, r)| r.states == all_ok(50).states && r.rtt == all_ok(50).rtt));
+        assert!(heard.windows(2).all(|w| w[0].2.sequence < w[1].2.sequence), "sequences rise");
+        let settled: Vec<_> = heard.iter().map(|(at, _, _)| *at).collect();
+        let gap = settled.windows(2).map(|w| w[1].since(w[0]).0).max();
+        assert!(gap.is_some_and(|gap| gap <= 2_200), "node {i}: a gap of {gap:?} ms");
+        assert!(heard.len() >= 8, "node {i} heard {}", heard.len());
+    }
+    // The prober stands still while its gossip lives on: nobody may be told that all is as before.
+    world.run(3_000);
+    world.outputs.clear();
+    world.run(5_000);
+    assert_eq!(reports_of(&world, 4).len(), 0);
+}
+
+#[test]
+fn a_restarted_server_gets_full_reports_again() {
+    let mut world = served(6, 5, 31);
+    let beat = |world: &mut World, rounds: u32| {
+        for _ in 0..rounds {
+            (3..6).for_each(|i| world.publish(i, &all_ok(9)));
+            world.run(250);
+        }
+    };
+    beat(&mut world, 12);
+    world.restart(0);
+    world.outputs.clear();
+    let start = world.now;
+    beat(&mut world, 32);
+    for vantage in 3..6 {
+        let first = reports_of(&world, vantage).into_iter().find(|(_, at, _)| *at == 0).map(|(at, _, _)| at);
+        assert!(first.is_some_and(|at| at.since(start).0 <= 2_500), "vantage {vantage}: {first:?}");
+    }
+}
+
+#[test]
+fn five_hundred_targets_fit_and_too_many_are_refused() {
+    let full = encode_full(&"n".repeat(63), u64::MAX, u64::MAX, &all_ok(500)).unwrap();
+    assert!(full.len() <= REPORT_MAX);
+    assert_eq!(decode(&full).unwrap().body.unwrap().1.len(), 500);
+    // A larger fleet goes without round-trip times.
+    let rtt = (0..4_000_u32).map(|i| RttClass((i * i / 3 % 16) as u8)).collect();
+    let large = OwnReport { rtt, ..all_ok(4_000) };
+    let large = encode_full("v1", 1, 1, &large).unwrap();
+    assert_eq!(decode(&large).unwrap().body.unwrap(), (all_ok(4_000).states, Vec::new(), Vec::new()));
+    let mut node = super::world::node(0, START_MS, 1, Mono(1));
+    let refused = node.publish_report(all_ok(5_000), Mono(2));
+    assert_eq!(refused, Err(PublishError::TooManyTargets { targets: 5_000 }));
+}
+
+fn spread(role: Role) -> (ReportSpread, Receiver<Heard>) {
+    let (tell, heard) = channel();
+    (ReportSpread::new(name(0), role, tell), heard)
+}
+fn hear(spread: &mut ReportSpread, from: &str, data: &[u8]) {
+    let sender = Id { name: from.into(), ..Id::at(super::world::addr(3)) };
+    assert!(matches!(spread.receive_item(data, Some(&sender)), Ok(None)));
+}
+/// The sequence of the report that was told, if one was, and how often something was to be passed on.
+fn came_of(heard: &Receiver<Heard>) -> (Option<u64>, usize) {
+    let (mut told, mut passed) = (None, 0);
+    for heard in heard.try_iter() {
+        match heard {
+            Heard::Report(report) => told = Some(report.sequence),
+            Heard::Pass(_) => passed += 1,
+            Heard::Unresolved | Heard::Unread(_) => {}
+        }
+    }
+    (told, passed)
+}
+
+#[test]
+fn a_digest_counts_only_with_its_states() {
+    let (mut spread, heard) = spread(Role::Prober);
+    let (a, b) = (all_ok(9), states(9, |_| TargetState::Failing));
+    // The digest comes before its report: passed on, not believed, until the report is there.
+    hear(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
+    assert_eq!(came_of(&heard), (None, 1));
+    hear(&mut spread, "v1", &encode_full("v1", 5, 1, &a).unwrap());
+    assert_eq!(came_of(&heard), (Some(2), 1));
+    // A digest of other states is not believed.
+    hear(&mut spread, "v1", &encode_digest("v1", 5, 4, &b, 3));
+    assert_eq!(came_of(&heard), (None, 1));
+    // Nothing old, nothing twice, nothing of an earlier start.
+    hear(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
+    hear(&mut spread, "v1", &encode_full("v1", 4, 9, &b).unwrap());
+    assert_eq!(came_of(&heard), (None, 0));
+    // A new start counts from 1.
+    hear(&mut spread, "v1", &encode_full("v1", 6, 1, &b).unwrap());
+    assert_eq!(came_of(&heard), (Some(1), 1));
+    // Nobody tells us what we see.
+    hear(&mut spread, "v0", &encode_full("v0", 9, 9, &b).unwrap());
+    assert_eq!(came_of(&heard), (None, 0));
+}
+
+/// Its number is lower where the clock of the machine before was ahead.
+#[test]
+fn a_vantage_on_another_machine_is_heard_once_the_one_before_is_silent() {
+    let (mut spread, heard) = spread(Role::Prober);
+    let mut say = |start, sequence| {
+        hear(&mut spread, "v1", &encode_full("v1", start, sequence, &all_ok(9)).unwrap());
+        came_of(&heard).0
+    };
+    assert_eq!(say(5, 1), Some(1));
+    assert!((1..30).all(|sequence| say(4, sequence).is_none()), "these may be on their way for long");
+    assert_eq!(say(5, 2), Some(2), "the one before lives");
+    assert!((1..30).all(|sequence| say(4, sequence).is_none()));
+    assert!((1..100).all(|_| say(4, 7).is_none()), "one report that goes round is no second machine");
+    assert_eq!((say(4, 30), say(4, 31)), (Some(30), Some(31)));
+    assert_eq!(say(5, 3), Some(3), "a later start always counts");
+}
+
+#[test]
+fn only_a_prober_passes_on_and_only_what_it_has_first_hand() {
+    let (mut prober, heard) = spread(Role::Prober);
+    hear(&mut prober, "v2", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
+    assert_eq!(came_of(&heard), (Some(1), 0), "what was passed on ends here");
+    hear(&mut prober, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
+    assert_eq!(came_of(&heard), (None, 0), "and is no news first hand");
+    hear(&mut prober, "v1", &encode_full("v1", 5, 2, &all_ok(9)).unwrap());
+    assert_eq!(came_of(&heard), (Some(2), 1));
+    let (mut server, heard) = spread(Role::Observer);
+    hear(&mut server, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
+    assert_eq!(came_of(&heard), (Some(1), 0));
+}
+
+fn any_state() -> impl Strategy<Value = TargetState> {
+    use TargetState::{Failing, Ok, Slow, Unseen, UserPath};
+    prop_oneof![Just(Unseen), Just(Ok), Just(Slow), Just(UserPath), Just(Failing)]
+}
+
+/// Of two thousand targets a vantage of two hundred probes fifty.
+#[test]
+fn targets_that_are_not_probed_cost_little() {
+    let seen = |i: usize| i.is_multiple_of(40);
+    let some = states(2_000, |i| if seen(i) { TargetState::Ok } else { TargetState::Unseen });
+    let rtt = (0..2_000).map(|i| RttClass(if seen(i) { (i / 40 % 7) as u8 } else { 0 })).collect();
+    let report = OwnReport { rtt, ..some };
+    let full = encode_full("v1", START_MS, 1, &report).unwrap();
+    assert_eq!(decode(&full).unwrap().body.unwrap(), (report.states, report.rtt, Vec::new()));
+    assert!(full.len() < 500, "{} bytes", full.len());
+}
+
+/// What a slow target is slow for is said where it is so, and costs a few bytes; a member that does not know it takes the same
+/// target as slow.
+#[test]
+fn a_user_path_is_told_apart_and_older_members_read_slow() {
+    use prost::Message as _;
+    let of = |cause: TargetState| states(18, move |i| if i == 2 || i == 3 { cause } else { TargetState::Ok });
+    let (slow, user_path) = (of(TargetState::Slow), of(TargetState::UserPath));
+    let bytes = |report| encode_full("v1", START_MS, 1, report).unwrap();
+    assert_eq!(
+        decode(&bytes(&user_path)).unwrap().body,
+        Some((user_path.states.clone(), user_path.rtt.clone(), Vec::new()))
+    );
+    assert_eq!(bytes(&user_path).len() - bytes(&slow).len(), 6);
+    let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&user_path)[..]).unwrap();
+    wire.user_paths.clear();
+    assert_eq!(wire.encode_to_vec(), bytes(&slow), "all else is the same, the hash too");
+    // A bit on what is not slow means nothing, and a list of another length is no list.
+    wire.user_paths = squeeze(&[0xff; 3]);
+    assert_eq!(
+        decode(&wire.encode_to_vec()).unwrap().body,
+        Some((user_path.states.clone(), user_path.rtt.clone(), Vec::new()))
+    );
+    wire.user_paths = squeeze(&[0xff; 4]);
+    assert!(decode(&wire.encode_to_vec()).is_err());
+    // Where there is no room for it the report is said without.
+    let mix = |i: usize| [TargetState::UserPath, TargetState::Slow, TargetState::Ok][i * i % 7 % 3];
+    let large = OwnReport { rtt: Vec::new(), ..states(4_000, mix) };
+    let said = decode(&bytes(&large)).unwrap().body.unwrap().0;
+    let plain = |s: &TargetState| if *s == TargetState::UserPath { TargetState::Slow } else { *s };
+    assert!(said == large.states || said == large.states.iter().map(plain).collect::<Vec<_>>());
+}
+
+/// Whoever fails for the same cause costs three bytes together, and where all is well it costs none. A reader of the version before
+/// finds the field unknown and all else as it was.
+#[test]
+fn a_cause_is_said_of_those_that_fail() {
+    use prost::Message as _;
+    let ill = |i: usize| (100..400).contains(&i);
+    let plain = states(500, |i| if ill(i) { TargetState::Failing } else { TargetState::Ok });
+    let because =
+        |of: &dyn Fn(u32) -> Cause| OwnReport { causes: (100..400).map(|at| (at, of(at))).collect(), ..plain.clone() };
+    let bytes = |report: &OwnReport| encode_full("v1", START_MS, 1, report).unwrap();
+    let one = because(&|_| Cause::Status(503));
+    assert_eq!(decode(&bytes(&one)).unwrap().body.unwrap().2, one.causes);
+    assert_eq!(bytes(&one).len() - bytes(&plain).len(), 6, "a tag, a length, 503 and 300");
+    let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&one)[..]).unwrap();
+    wire.causes.clear();
+    assert_eq!(wire.encode_to_vec(), bytes(&plain), "all else is the same, the hash too");
+    // Runs of others than those that fail are no report; what a later version says is none to this one.
+    for (runs, taken) in [
+        (vec![1, 299], None),
+        (vec![1, 301], None),
+        (vec![1, 300, 2], None),
+        (vec![1, 0, 2, 300], Some(300)),
+        (vec![99, 299, 1, 1], Some(1)),
+        (vec![u32::MAX, u32::MAX], None),
+    ] {
+        wire.causes = runs.clone();
+        let read = decode(&wire.encode_to_vec()).ok().map(|parsed| parsed.body.unwrap().2.len());
+        assert_eq!(read, taken, "{runs:?}");
+    }
+    // Where each fails for a reason of its own, round-trip times make room; in a larger fleet they do not suffice.
+    let many = because(&|at| Cause::Status(100 + (at * 7 % 900) as u16));
+    let said = decode(&bytes(&many)).unwrap().body.unwrap();
+    assert!(said.2 == many.causes && said.1.is_empty());
+    let all = states(1_000, |_| TargetState::Failing);
+    let all = OwnReport { causes: (0..1_000).map(|at| (at, Cause::Status(100 + (at % 900) as u16))).collect(), ..all };
+    assert!(decode(&bytes(&all)).unwrap().body.unwrap().2.is_empty());
+}
+
+#[test]
+fn another_cause_of_the_same_state_is_news() {
+    let mut world = served(6, 0, 9);
+    let of = |cause: TargetState| states(9, move |i| if i == 2 { cause } else { TargetState::Ok });
+    for _ in 0..8 {
+        world.publish(3, &of(TargetState::Slow));
+        world.run(250);
+    }
+    world.outputs.clear();
+    world.publish(3, &of(TargetState::UserPath));
+    world.run(500);
+    let heard = reports_of(&world, 3);
+    let told = |i: usize| heard.iter().any(|h| h.1 == i && h.2.states[2] == TargetState::UserPath);
+    assert!((0..3).all(told), "{heard:?}");
+}
+
+/// Why a target fails is known soon after it has changed. Where it changes all the time that costs a word a second, as ever.
+#[test]
+fn another_cause_of_a_failure_is_told_with_the_next_word() {
+    let mut world = served(6, 0, 9);
+    let because = |cause: Cause| OwnReport {
+        causes: vec![(2, cause)],
+        ..states(9, |i| if i == 2 { TargetState::Failing } else { TargetState::Ok })
+    };
+    let mut say = |ms: u64, cause: &dyn Fn(u64) -> Cause| {
+        world.outputs.clear();
+        for turn in 0..ms / 250 {
+            world.publish(3, &because(cause(turn)));
+            world.run(250);
+        }
+        let heard = reports_of(&world, 3);
+        let by = |server: usize| heard.iter().filter(move |h| h.1 == server).map(|h| h.2.causes.clone());
+        [0, 1, 2].map(|server| by(server).collect::<Vec<_>>())
+    };
+    // Long enough for the change itself to be said thrice, and far from the next full report that is due anyway.
+    say(5_000, &|_| Cause::Refused);
+    let told = say(2_000, &|_| Cause::NoAnswer);
+    assert!(told.iter().all(|by| by.contains(&vec![(2, Cause::NoAnswer)])), "{told:?}");
+    let told = say(6_000, &|turn| if turn % 2 == 0 { Cause::Refused } else { Cause::NoAnswer });
+    assert!(told.iter().all(|by| by.len() <= 7), "{told:?}");
+}
+
+#[test]
+fn a_report_cannot_claim_more_targets_than_it_may() {
+    use prost::Message as _;
+    let full = encode_full("v1", 1, 1, &all_ok(9)).unwrap();
+    let with = |count: u32, states: Vec<u8>| {
+        let mut wire = tidegate_proto::v1::VantageReport::decode(&full[..]).unwrap();
+        let hash = crate::gossip::report::states_hash(wire.revision, count, &vec![0; count.div_ceil(4) as usize]);
+        (wire.target_count, wire.states, wire.states_hash, wire.rtt) = (count, states, hash, Vec::new());
+        decode(&wire.encode_to_vec())
+    };
+    let zeros = |bytes: usize| squeeze(&vec![0; bytes]);
+    assert!(with(4_400, zeros(1_100)).is_ok());
+    assert!(with(4_404, zeros(1_101)).is_err());
+    assert!(with(4_400, zeros(1_099)).is_err());
+    assert!(with(u32::MAX, zeros(1_100)).is_err());
+}
+
+proptest! {
+    #[test]
+    fn what_is_squeezed_expands_to_itself_alone(
+        parts in prop::collection::vec((any::<u8>(), 1..300_usize), 0..12), mixed in prop::collection::vec(0..3_u8, 0..400),
+    ) {
+        let runs = parts.into_iter().flat_map(|(byte, times)| std::iter::repeat_n(byte, times));
+        let bytes: Vec<u8> = runs.chain(mixed).collect();
+        let small = squeeze(&bytes);
+        prop_assert!(small.len() <= bytes.len() + bytes.len() / 128 + 1);
+        prop_assert_eq!(expand(&small, bytes.len()), Some(bytes.clone()));
+        prop_assert_eq!(expand(&small, bytes.len() + 1), None);
+        if !bytes.is_empty() {
+            prop_assert_eq!(expand(&small, bytes.len() - 1), None);
+            prop_assert_eq!(expand(&small[..small.len() - 1], bytes.len()), None);
+        }
+    }
+
+    #[test]
+    fn no_text_expands_to_more_than_is_asked_for(text in prop::collection::vec(any::<u8>(), 0..200), length in 0..600_usize) {
+        prop_assert!(expand(&text, length).is_none_or(|bytes| bytes.len() == length));
+    }
+
+    #[test]
+    fn reports_round_trip(
+        targets in prop::collection::vec((any_state(), 0..16_u8), 0..600),
+        revision: u64, incarnation: u64, sequence in 1..u64::MAX, references: u8, networks: u8, doubt: bool,
+        causes in prop::collection::vec(prop_oneof![0..9_u32, Just(503)], 0..600),
+    ) {
+        let own = VantageSelf { references_reached: references, reference_networks: networks, self_doubt: doubt };
+        let (states, rtt): (Vec<_>, Vec<_>) = targets.into_iter().map(|(s, r)| (s, RttClass(r))).unzip();
+        let ill = |s: &TargetState| matches!(s, TargetState::Slow | TargetState::UserPath | TargetState::Failing);
+        let ill = (0..).zip(&states).filter(|(_, s)| ill(s)).map(|(at, _): (u32, _)| at);
+        let causes = ill.zip(causes).filter_map(|(at, code)| Some((at, Cause::of_code(code)?))).collect();
+        let report = OwnReport { revision_short: revision, own, states, rtt, causes };
+        let parsed = decode(&encode_full("v1", incarnation, sequence, &report).unwrap()).unwrap();
+        prop_assert_eq!((parsed.incarnation, parsed.sequence, parsed.revision), (incarnation, sequence, revision));
+        prop_assert_eq!(parsed.own, own);
+        // Of very many targets not all fits: the times of the way are left out first, then the causes.
+        let (_, rtt, said) = parsed.body.clone().unwrap_or_default();
+        prop_assert!(rtt == report.rtt || rtt.is_empty());
+        prop_assert!(said == report.causes || said.is_empty() && rtt.is_empty());
+        prop_assert_eq!(parsed.body, Some((report.states.clone(), rtt, said)));
+        let digest = decode(&encode_digest("v1", incarnation, sequence, &report, 1)).unwrap();
+        prop_assert_eq!((digest.hash, digest.body), (parsed.hash, None));
+    }
+
+    #[test]
+    fn no_bytes_make_the_reader_fail(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        let _ = decode(&bytes);
+    }
+}

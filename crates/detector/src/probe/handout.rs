@@ -1,0 +1,100 @@
+//! The list as the servers hand it to one vantage: the other end of [`crate::probe::List`].
+
+use crate::probe::list::DISCOVERED_HOST;
+use tidegate_domain::{CheckKind, Discovered, Fleet, Millis, ProviderApi};
+use tidegate_proto::v1::{Check, GrpcCheck, HttpCheck, ReferenceHost, Target, TargetList, TcpCheck, UserPath, check};
+
+/// Version of `TargetList`.
+const FORMAT: u32 = 1;
+
+/// What one vantage probes (the kernel assigns it).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Assignment {
+    /// By region: the endpoints there. Regions beyond its end are not probed.
+    pub regions: Vec<bool>,
+    /// By position in [`Fleet::apis`]: that provider's API. What is beyond its end is not probed.
+    pub apis: Vec<bool>,
+}
+
+/// The list of `fleet` for one vantage: the endpoints, then the providers' APIs, called `api/PROVIDER` as no endpoint can be.
+/// `servers` are gossip addresses besides those of the fleet's vantages.
+#[must_use]
+pub fn handout(fleet: &Fleet, mine: &Assignment, servers: &[String], discovered: &Discovered) -> TargetList {
+    let references = fleet.references.iter().map(|r| ReferenceHost {
+        name: r.name.to_string(),
+        address: r.address.clone(),
+        network: r.network.to_string(),
+    });
+    let peers = fleet.vantages.iter().map(|v| v.gossip.clone()).chain(servers.iter().cloned());
+    let is = |of: &[bool], at: usize| of.get(at).copied().unwrap_or(false);
+    let endpoints = fleet.endpoints.iter().map(|e| {
+        let (service, assigned) = (&fleet.services[e.service.at()], is(&mine.regions, e.region.at()));
+        if !e.is_discovered() {
+            return target(e.name.to_string(), (&e.host, e.port), &service.check, assigned);
+        }
+        // A shared gateway routes by host name, so the probe sends the one that clients send.
+        let domain =
+            service.domains.iter().find(|domain| !domain.contains('*')).map_or(service.name.as_str(), String::as_str);
+        Target {
+            host: DISCOVERED_HOST.to_owned(),
+            ..target(e.name.to_string(), (domain, 80), &service.check, assigned)
+        }
+    });
+    let mut endpoints: Vec<Target> = endpoints.collect();
+    for (pool, endpoint) in fleet.pools().filter_map(|(index, pool)| Some((index, pool.endpoint?))) {
+        let target = &mut endpoints[endpoint.at()];
+        target.sample =
+            discovered.get(&fleet.pool_key(pool)).iter().flat_map(|a| &a.sample).map(ToString::to_string).collect();
+        target.assigned &= !target.sample.is_empty();
+    }
+    let apis = fleet.apis.iter().enumerate().map(|(i, ProviderApi { provider, host, port, check })| {
+        let name = format!("api/{}", fleet.providers[provider.at()].name);
+        target(name, (host, *port), check, is(&mine.apis, i))
+    });
+    TargetList {
+        format: FORMAT,
+        revision: fleet.revision.0.to_vec(),
+        targets: endpoints.into_iter().chain(apis).collect(),
+        references: references.collect(),
+        peers: peers.collect(),
+    }
+}
+
+fn target(name: String, (host, port): (&str, u16), check: &tidegate_domain::Check, assigned: bool) -> Target {
+    let to_send = |stated: &Option<String>| stated.clone().unwrap_or_else(|| host.to_owned());
+    let kind = match &check.kind {
+        CheckKind::Tcp => check::Kind::Tcp(TcpCheck {}),
+        CheckKind::Http { path, tls, host } => {
+            check::Kind::Http(HttpCheck { path: path.clone(), tls: *tls, host: to_send(host) })
+        }
+        CheckKind::Grpc { service, tls, host } => {
+            check::Kind::Grpc(GrpcCheck { service: service.clone(), tls: *tls, host: to_send(host) })
+        }
+    };
+    let ms = |m: Millis| u32::try_from(m.0).unwrap_or(u32::MAX);
+    let user_path = check.user_path.as_ref().map(|user| {
+        let (header_name, header_value) = user.header.clone().unwrap_or_default();
+        UserPath {
+            http: Some(HttpCheck { path: user.path.clone(), tls: user.tls, host: to_send(&user.host) }),
+            header_name,
+            header_value,
+            interval_ms: ms(user.interval),
+            timeout_ms: ms(user.timeout),
+        }
+    });
+    Target {
+        endpoint: name,
+        host: host.to_owned(),
+        port: u32::from(port),
+        check: Some(Check {
+            kind: Some(kind),
+            interval_ms: ms(check.interval),
+            timeout_ms: ms(check.timeout),
+            unhealthy_after: u32::from(check.unhealthy_after),
+            healthy_after: u32::from(check.healthy_after),
+            user_path,
+        }),
+        assigned,
+        sample: Vec::new(),
+    }
+}

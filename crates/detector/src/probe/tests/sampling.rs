@@ -1,0 +1,47 @@
+//! Probes of discovered pods.
+
+use super::world::{World, list, target};
+use crate::probe::list::DISCOVERED_HOST;
+use crate::probe::{Effect, Event, List, Target};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+fn sampled(ports: &[u16]) -> Arc<List> {
+    let sample = ports.iter().map(|port| SocketAddr::from(([10, 0, 0, 9], *port))).collect();
+    list(1, vec![Target { host: DISCOVERED_HOST.to_owned(), sample, ..target("pool", 500) }])
+}
+
+/// When each probe started, and its port.
+fn probes(world: &mut World) -> Vec<(u64, u16)> {
+    world.take(|effect| match effect {
+        Effect::Probe { to, .. } => Some(to.port()),
+        Effect::Resolve { host } => panic!("{host} was looked up"),
+        _ => None,
+    })
+}
+
+#[test]
+fn probes_rotate_over_the_sample() {
+    let mut world = World::with(sampled(&[1, 2, 3]));
+    world.run(3_000);
+    let ports: BTreeSet<u16> = probes(&mut world).into_iter().map(|(_, port)| port).collect();
+    assert_eq!(ports, BTreeSet::from([1, 2, 3]));
+}
+
+#[test]
+fn new_sample_is_used_at_once_and_keeps_the_schedule() {
+    let run = |resample: bool| {
+        let mut world = World::with(sampled(&[1]));
+        world.run(1_234);
+        probes(&mut world);
+        if resample {
+            world.feed(Event::List(sampled(&[2])));
+        }
+        world.run(3_000);
+        probes(&mut world)
+    };
+    let expected: Vec<(u64, u16)> = run(false).into_iter().map(|(at, _)| (at, 2)).collect();
+    assert!(expected.len() >= 5);
+    assert_eq!(run(true), expected);
+}

@@ -1,0 +1,203 @@
+//! The ring, and the files that are written of a history.
+
+use crate::rig::{BOUND, load, truth, until};
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use tidegate_domain::{Millis, PicoDollars, Reading, RegionName, Term, Wall};
+use tidegate_feeds::fake::{Failure, FakeFeeds};
+use tidegate_feeds::{Cause, CostRecord, History, HistorySettings, Kind, RingReader, write_focus, write_trace};
+
+const HOUR: i64 = 3_600_000;
+/// 2025-12-31T23:00:00Z.
+const T0: i64 = 490_895 * HOUR;
+const FILE: &str = "readings/490895.v1";
+
+/// Ends with its test.
+pub(crate) struct Process(pub(crate) Child);
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Of every sort in turn.
+pub(crate) fn readings(from: i64, step: i64, count: i64) -> Vec<Reading> {
+    let facts: Vec<_> = Kind::ALL.into_iter().flat_map(truth).collect();
+    let reading =
+        |(at, fact)| Reading { fact, at: Wall(at - 1500), available_at: Wall(at), fresh_until: Wall(at + HOUR) };
+    (0..count).map(|n| from + n * step).zip(facts.into_iter().cycle()).map(reading).collect()
+}
+
+pub(crate) fn costs(end: i64) -> Vec<CostRecord> {
+    let record = |term| CostRecord {
+        start: Wall(end - HOUR),
+        end: Wall(end),
+        service: "payroll".into(),
+        class: "eu".into(),
+        region: RegionName::new("azure/westeurope").unwrap(),
+        term,
+        cost: PicoDollars(123_456_789_012_345 >> (term as u32 * 5)),
+    };
+    Term::ALL.map(record).into()
+}
+
+/// What every place of history answers alike.
+pub(crate) async fn keeps_what_it_is_given(history: &History, t0: i64) {
+    let all = readings(t0, 1001, 40);
+    history.record_readings(&all);
+    history.record_costs(&costs(t0));
+    history.record_costs(&[costs(t0 + 5), costs(t0 + 5)].concat());
+    history.flush().await.unwrap();
+    history.record_readings(&all[39..]);
+    history.flush().await.unwrap();
+    assert_eq!(history.readings(Wall(t0 - 24 * HOUR + 2002), Wall(i64::MAX)).await.unwrap(), all);
+    assert_eq!(history.readings(all[3].available_at, all[9].available_at).await.unwrap(), all[3..9]);
+    assert_eq!(history.readings(Wall(t0 + HOUR), Wall(t0)).await.unwrap(), []);
+    assert_eq!(history.costs(Wall(t0 - HOUR), Wall(t0)).await.unwrap(), costs(t0));
+    let summed: Vec<_> = costs(t0 + 5).into_iter().map(|r| CostRecord { cost: r.cost + r.cost, ..r }).collect();
+    assert_eq!(history.costs(Wall(t0), Wall(t0 + HOUR)).await.unwrap(), summed);
+    assert_eq!((history.status().written, history.status().dropped), (61, 0));
+}
+
+fn open(directory: &Path) -> History {
+    History::open(&HistorySettings::default(), directory, "one").unwrap()
+}
+
+fn kept(directory: &Path) -> Vec<Reading> {
+    RingReader::new(directory).readings(Wall(i64::MIN), Wall(i64::MAX)).unwrap()
+}
+
+fn bytes(directory: &Path) -> u64 {
+    fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().metadata().unwrap().len()).sum()
+}
+
+#[tokio::test]
+async fn the_ring_keeps_what_it_is_given_and_has_one_writer() {
+    let directory = tempfile::tempdir().unwrap();
+    let history = open(directory.path());
+    keeps_what_it_is_given(&history, T0 - 5000).await;
+    assert!(
+        History::open(&HistorySettings::default(), directory.path(), "two").unwrap_err().what.contains("has a writer")
+    );
+}
+
+#[tokio::test]
+async fn ring_trace_and_focus_are_written_as_ever() {
+    let (directory, golden) = (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("golden"));
+    let (history, all, records) = (open(directory.path()), readings(T0, 1000, 13), costs(T0 + HOUR));
+    history.record_readings(&all);
+    history.record_costs(&records);
+    history.flush().await.unwrap();
+    write_trace(fs::File::create(directory.path().join("readings.csv")).unwrap(), &all).unwrap();
+    write_focus(fs::File::create(directory.path().join("focus.csv")).unwrap(), &records).unwrap();
+    for name in [FILE, "costs/490896.v1", "readings.csv", "focus.csv"] {
+        assert_eq!(
+            fs::read_to_string(directory.path().join(name)).unwrap(),
+            fs::read_to_string(golden.join(name)).unwrap()
+        );
+    }
+    assert_eq!(kept(&golden), all);
+}
+
+#[tokio::test]
+async fn a_tail_torn_at_any_byte_or_a_flipped_bit_costs_its_own_line() {
+    let directory = tempfile::tempdir().unwrap();
+    let (history, all, file) = (open(directory.path()), readings(T0, 1, 3), directory.path().join(FILE));
+    history.record_readings(&all[..2]);
+    history.flush().await.unwrap();
+    let whole = fs::read(&file).unwrap();
+    let second = whole.iter().position(|byte| *byte == b'\n').unwrap() + 1;
+    for at in second..whole.len() - 1 {
+        let mut flipped = whole.clone();
+        flipped[at] ^= 1;
+        for damaged in [&flipped[..], &whole[..at]] {
+            fs::write(&file, damaged).unwrap();
+            assert_eq!(kept(directory.path()), all[..1]);
+        }
+        history.record_readings(&all[2..]);
+        history.flush().await.unwrap();
+        assert_eq!(kept(directory.path()), [all[0].clone(), all[2].clone()]);
+    }
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn what_a_full_disk_refuses_waits_and_is_kept_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let (history, all) = (open(directory.path()), readings(T0 - 5, 1, 10));
+    std::os::unix::fs::symlink("/dev/full", directory.path().join(FILE)).unwrap();
+    history.record_readings(&all);
+    assert!(history.flush().await.unwrap_err().fix.contains("make room"));
+    assert_eq!(history.readings(Wall(0), Wall(T0 - 1)).await.unwrap(), all[..4]);
+    fs::remove_file(directory.path().join(FILE)).unwrap();
+    until("it is written", async || history.flush().await.ok()).await;
+    assert_eq!(kept(directory.path()), all);
+}
+
+#[tokio::test]
+async fn the_oldest_hours_make_room_and_readings_push_out_no_costs() {
+    let directory = tempfile::tempdir().unwrap();
+    let settings = load(directory.path(), "history: { directory: ring, maxSize: 1MiB }").unwrap();
+    let (history, ring) =
+        (History::open(&settings.history, directory.path(), "one").unwrap(), directory.path().join("ring"));
+    let all = readings(T0, HOUR / 500, 10_000);
+    history.record_costs(&costs(T0));
+    history.record_readings(&all);
+    history.flush().await.unwrap();
+    assert!((450 << 10..=512 << 10).contains(&bytes(&ring.join("readings"))));
+    assert!(all.ends_with(&kept(&ring)));
+    history.record_readings(&readings(T0 + 30 * HOUR, 1, 8000));
+    assert_eq!(history.flush().await.unwrap_err().fix, "raise `maxSize`");
+    assert!(history.status().dropped > 0 && bytes(&ring.join("readings")) <= 512 << 10);
+    assert_eq!(history.costs(Wall(0), Wall(T0)).await.unwrap(), costs(T0));
+}
+
+/// It is its own child: with the variable set it writes until it is killed.
+#[tokio::test]
+async fn a_writer_is_read_while_it_writes_and_a_kill_loses_nothing_that_was_flushed() {
+    if let Some(directory) = std::env::var_os("TIDEGATE_TEST_RING") {
+        let (history, start) = (open(directory.as_ref()), std::time::Instant::now());
+        let mut count = kept(directory.as_ref()).len() as i64;
+        while start.elapsed() < BOUND {
+            history.record_readings(&readings(T0 + count * 10_000, 10_000, 50));
+            history.flush().await.unwrap();
+            count += 50;
+            eprintln!("{count}");
+        }
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    for round in 0..8 {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(["a_writer_is_read_while", "--nocapture"]).env("TIDEGATE_TEST_RING", directory.path());
+        let mut writer = Process(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+        let mut flushed =
+            BufReader::new(writer.0.stderr.take().unwrap()).lines().map(|n| n.unwrap().parse::<usize>().unwrap());
+        let first = flushed.nth(round % 3).unwrap();
+        let live = RingReader::new(directory.path()).readings(Wall(T0 + (first as i64 - 50) * 10_000), Wall(i64::MAX));
+        assert!(live.unwrap().len() >= 50);
+        drop(writer);
+        let all = kept(directory.path());
+        assert!(all.len() >= flushed.last().unwrap_or(first));
+        assert!(all.iter().zip(0..).all(|(reading, n)| reading.available_at == Wall(T0) + Millis(n * 10_000)));
+    }
+}
+
+#[tokio::test]
+async fn a_remote_write_is_tried_again_unless_it_is_refused() {
+    let (fake, directory, kind) =
+        (FakeFeeds::start().await.unwrap(), tempfile::tempdir().unwrap(), Kind::PrometheusDemand);
+    let spec = format!("history: {{ prometheus: {{ writeUrl: '{0}/none', queryUrl: '{0}' }} }}", fake.url(kind));
+    let history = History::open(&load(directory.path(), &spec).unwrap().history, directory.path(), "one").unwrap();
+    fake.fail(kind, Failure::ServerError);
+    history.record_readings(&readings(T0, 1, 3));
+    assert_eq!(history.flush().await.unwrap_err().cause, Cause::Server);
+    assert_eq!(history.readings(Wall(T0), Wall(T0 + 9)).await.unwrap_err().cause, Cause::Server);
+    assert_eq!((history.status().waiting, history.status().dropped), (3, 0));
+    fake.mend(kind);
+    until("it is given up", async || (history.status().dropped == 3).then_some(())).await;
+    assert!(history.flush().await.unwrap_err().fix.contains("writeUrl"));
+}

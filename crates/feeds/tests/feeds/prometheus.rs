@@ -1,0 +1,63 @@
+//! History and queries with the real Prometheus.
+
+use crate::history::{Process, keeps_what_it_is_given, readings};
+use crate::rig::{load, now, truth, until};
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use tidegate_feeds::{Cause, Feeds, History, Kind};
+
+/// It, and its URL.
+fn prometheus(directory: &Path) -> Option<(Process, String)> {
+    std::fs::write(directory.join("empty.yml"), "{}").unwrap();
+    let mut command = Command::new("prometheus");
+    command.args(["--config.file=empty.yml", "--storage.tsdb.path=data", "--web.listen-address=127.0.0.1:0"]);
+    command.arg("--web.enable-remote-write-receiver").current_dir(directory).stderr(Stdio::piped());
+    let mut process = Process(command.spawn().ok()?);
+    let mut log = BufReader::new(process.0.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
+    let line = log.find(|line| line.contains("\"Listening on\"")).unwrap();
+    let url = format!("http://{}", line.split_once("address=").unwrap().1.split(' ').next().unwrap());
+    Some((process, url))
+}
+
+#[tokio::test]
+async fn a_real_prometheus_keeps_history_and_answers_feeds() {
+    let directory = tempfile::tempdir().unwrap();
+    let Some((_process, url)) = prometheus(directory.path()) else {
+        assert!(!std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required"), "no `prometheus` on the path");
+        return eprintln!("skipped: no `prometheus` on the path");
+    };
+    let spec = format!(
+        "history: {{ prometheus: {{ writeUrl: '{url}/api/v1/write', queryUrl: '{url}', tenant: ours }} }}
+  feeds:
+    - kind: prometheus-demand
+      url: {url}
+      subjects:
+        - {{ class: payroll/eu, group: de, query: 'sum(tidegate_history_reading{{signal=\"demand\"}}) + 0' }}
+        - {{ class: a/bad, group: de, query: 'sum(' }}
+        - {{ class: a/many, group: de, query: tidegate_history_reading }}
+        - {{ class: a/nan, group: de, query: 0/0 }}
+    - kind: prometheus-availability
+      url: {url}
+      subjects: [{{ region: cloud/north-1, query: 2 > bool 1 }}]"
+    );
+    let settings = load(directory.path(), &spec).unwrap();
+    let (history, start) = (History::open(&settings.history, directory.path(), "one").unwrap(), now());
+    until("it is ready", async || history.readings(start, start + tidegate_domain::Millis(1)).await.ok()).await;
+    keeps_what_it_is_given(&history, start.0 - 60_000).await;
+
+    let (feeds, mut batches) = Feeds::start(&settings.feeds).unwrap();
+    until("all are asked", async || (feeds.status()[0].failing.len() == 3 && batches.len() == 2).then_some(())).await;
+    while let Ok(batch) = batches.try_recv() {
+        assert_eq!(batch.readings[0].fact, truth(Kind::named(&batch.feed).unwrap())[0]);
+    }
+    let causes: Vec<_> = feeds.status()[0].failing.values().map(|trouble| trouble.cause).collect();
+    assert_eq!(causes, [Cause::Refused, Cause::Missing, Cause::Implausible]);
+
+    // What is too old for it is given up, and holds up nothing.
+    history.record_readings(&readings(start.0 - 86_400_000, 1, 1));
+    assert_eq!(history.flush().await.unwrap_err().cause, Cause::Refused);
+    history.record_readings(&readings(start.0, 1, 1));
+    until("it goes on", async || history.flush().await.ok()).await;
+    assert_eq!((history.status().written, history.status().dropped), (62, 1));
+}

@@ -1,0 +1,76 @@
+//! The file, and what is said of its faults.
+
+use crate::rig::load;
+use tidegate_feeds::Settings;
+use tidegate_feeds::fake::FakeFeeds;
+
+#[tokio::test]
+async fn the_example_loads_once_its_keys_are_there() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("signals.yaml");
+    std::fs::write(&file, include_str!("../../example.yaml")).unwrap();
+    assert_eq!(Settings::load(&file).unwrap_err().0.len(), 4);
+    FakeFeeds::start().await.unwrap().write_keys(directory.path()).unwrap();
+    let settings = Settings::load(&file).unwrap();
+    assert_eq!(settings.feeds.len(), 8);
+    assert!(!format!("{settings:?}").contains("fake-secret"));
+}
+
+#[tokio::test]
+async fn every_fault_is_told_with_file_line_field_and_fix() {
+    let directory = tempfile::tempdir().unwrap();
+    FakeFeeds::start().await.unwrap().write_keys(directory.path()).unwrap();
+    let spec = "feeds:
+    - { kind: aws, subjects: [] }
+    - kind: electricity-maps
+      every: 100ms
+      freshFor: 1m
+      url: https://me:hunter2@example.com
+      subjects:
+        - { region: aws/a, grid: DE, machine: m5 }
+    - kind: watttime
+      keyFile: watttime.key
+      url: http://example.com
+      subjects:
+        - { region: aws/a }
+    - { kind: gcp-notices, subjects: [{ endpoint: a }, { endpoint: b }] }
+  history: { maxSize: much }";
+    let faults = load(directory.path(), spec).unwrap_err().0;
+    let wanted = [
+        ("6: spec.feeds[0].kind", "take one of aws-spot"),
+        ("7: spec.feeds[1].keyFile", "add it"),
+        ("8: spec.feeds[1].every", "from 200ms"),
+        ("9: spec.feeds[1].freshFor", "more than 900s"),
+        ("10: spec.feeds[1].url", "goes into keyFile"),
+        ("12: spec.feeds[1].subjects[0].machine", "remove it"),
+        ("13: spec.feeds[2].kind", "keep one method"),
+        ("15: spec.feeds[2].url", "use https"),
+        ("17: spec.feeds[2].subjects[0].grid", "add it"),
+        ("17: spec.feeds[2].subjects[0].region", "line 12 tells the carbon"),
+        ("18: spec.feeds[3].subjects[1].url", "give each its own"),
+        ("19: spec.history.maxSize", "512MiB"),
+    ];
+    assert_eq!(faults.len(), wanted.len(), "{faults:#?}");
+    for (fault, (place, fix)) in faults.iter().zip(wanted) {
+        assert!(fault.contains(&format!("signals.yaml:{place}: ")) && fault.contains(fix), "{fault}");
+        assert!(!fault.contains("hunter2"));
+    }
+}
+
+#[test]
+fn a_key_that_is_written_in_is_refused_and_not_repeated() {
+    let directory = tempfile::tempdir().unwrap();
+    let said = load(directory.path(), "feeds:\n    - kind: watttime\n      password: hunter2").unwrap_err().to_string();
+    assert!(["signals.yaml:7", "password", "keyFile"].iter().all(|part| said.contains(part)), "{said}");
+    assert!(!said.contains("hunter2"));
+}
+
+#[test]
+fn a_rate_that_keeps_nothing_fresh_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let spec = "feeds: [{ kind: azure-prices, every: 200ms, freshFor: 2s, subjects: [{ region: a/b, machine: D2 }] }]";
+    assert!(
+        load(directory.path(), spec).unwrap_err().0[0].contains("spec.feeds[0].requestsPerMinute: a round takes 6s")
+    );
+    load(directory.path(), &spec.replace("every", "requestsPerMinute: 300, every")).unwrap();
+}

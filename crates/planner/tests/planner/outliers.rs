@@ -1,0 +1,238 @@
+//! Single endpoints that the edges find worse than their siblings: who is left out alone, for how long, and what it is not:
+//! a reason to leave the place.
+
+use crate::support::*;
+use crate::world::World;
+use proptest::prelude::*;
+use tidegate_domain::*;
+use tidegate_planner::why;
+
+const AWS: &str = "aws/eu-central-1";
+
+/// The example's places with so many endpoints each.
+fn fleet(endpoints: usize) -> Fleet {
+    let mut fleet = payroll();
+    for place in fleet.endpoints.clone().into_iter().step_by(2) {
+        fleet.endpoints.extend((2..endpoints).map(|i| Endpoint {
+            name: name(&format!("{}-more-{i}", place.name)),
+            host: format!("{}{i}", place.host),
+            ..place.clone()
+        }));
+    }
+    fleet
+}
+
+/// What three edges measured there: requests and failures of each.
+fn row(fleet: &Fleet, place: &str, edges: [(u64, u64); 3]) -> Traffic {
+    let rate = |(issued, errors): &(u64, u64)| Traffic::rate(*issued, *errors);
+    let count = |of: &dyn Fn(Bps) -> bool| edges.iter().filter(|e| e.0 > 0 && of(rate(e))).count() as u32;
+    Traffic {
+        service: ServiceIx(0),
+        region: region(fleet, place),
+        group: group(fleet, "edge-de"),
+        edges: count(&|_| true),
+        erring: count(&|r| r >= Traffic::ERRING && r < Traffic::FAILING),
+        failing: count(&|r| r >= Traffic::FAILING),
+        answered: count(&|r| r < Traffic::FAILING),
+        issued: edges.iter().map(|e| e.0).sum(),
+        errors: edges.iter().map(|e| e.1).sum(),
+        slow: 0,
+        slow_requests: 0,
+        slow_took: Millis(0),
+        slow_usual: Millis(0),
+    }
+}
+
+/// Edges measure this of an endpoint in AWS's first region, and that of its siblings together; other places are well.
+fn measure(w: &mut World, at: usize, own: [(u64, u64); 3], siblings: [(u64, u64); 3]) -> EndpointIx {
+    let endpoint = endpoints_in(&w.fleet, region(&w.fleet, AWS))[at];
+    w.endpoints.push(EndpointTraffic { endpoint, traffic: row(&w.fleet, AWS, own) });
+    w.traffic = vec![row(&w.fleet, AWS, siblings), row(&w.fleet, "azure/westeurope", [(900, 0); 3])];
+    endpoint
+}
+
+fn health(w: &World, endpoint: EndpointIx) -> Health {
+    w.state.endpoints[endpoint.at()].health
+}
+
+/// What every plan keeps while one endpoint is accused: the weights, and every verdict on a place.
+fn assert_place_stays(w: &World, before: &Plan) {
+    assert_eq!(w.plan().splits, before.splits);
+    assert!(w.state.blamed.is_empty());
+    assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 == Health::Healthy), "{:?}", w.state.regions);
+}
+
+#[test]
+fn who_is_left_out_alone() {
+    let well = [(300, 0); 3];
+    let cases = [
+        ("503 to everything", [(100, 100); 3], well, Health::Down),
+        ("ejected after three", [(3, 3); 3], well, Health::Down),
+        ("a third fails", [(100, 30); 3], well, Health::Degraded),
+        ("four per cent", [(100, 4); 3], well, Health::Healthy),
+        ("chance", [(10, 1), (10, 1), (10, 2)], well, Health::Healthy),
+        ("one edge of three", [(100, 60), (100, 0), (100, 0)], well, Health::Healthy),
+        ("one edge alone", [(100, 100), (0, 0), (0, 0)], well, Health::Healthy),
+        ("two edges", [(100, 100), (100, 100), (0, 0)], well, Health::Down),
+        ("its siblings err as well", [(100, 30); 3], [(300, 30); 3], Health::Degraded),
+        ("nobody measured its siblings", [(100, 100); 3], [(0, 0); 3], Health::Healthy),
+    ];
+    for (what, own, siblings, expected) in cases {
+        let mut w = World::settled(fleet(4));
+        w.run(30_000);
+        let before = w.plan().clone();
+        let endpoint = measure(&mut w, 1, own, siblings);
+        w.tick(500);
+        assert_eq!(health(&w, endpoint), expected, "{what}");
+        if siblings[0].1 > 0 {
+            // Then it is the place, as ever.
+            assert_eq!((w.state.outliers.len(), w.state.blamed.len()), (0, 1), "{what}");
+            continue;
+        }
+        assert_eq!(w.plan().endpoints_out, if expected == Health::Healthy { vec![] } else { vec![endpoint] }, "{what}");
+        assert_place_stays(&w, &before);
+    }
+}
+
+#[test]
+fn it_says_who_and_why() {
+    let mut w = World::settled(fleet(4));
+    let endpoint = measure(&mut w, 1, [(100, 30); 3], [(300, 0); 3]);
+    let verdicts = w.tick(500).verdicts.clone();
+    let found = why::findings(&w.state, &w.fleet);
+    let of = &w.fleet.endpoints[endpoint.at()].name;
+    assert_eq!(
+        (found.len(), found[0].kind, found[0].name.as_str(), found[0].word),
+        (1, "endpoint", of.as_str(), "erring")
+    );
+    let verdict = verdicts.iter().find(|v| v.accused == Accused::Endpoint(endpoint)).unwrap();
+    let told = verdict.evidence(&w.fleet, &found);
+    assert!(told.starts_with("it is erring: 3 of 3 edges see 30 % of their requests fail there"), "{told}");
+    let sibling = Accused::Endpoint(endpoints_in(&w.fleet, region(&w.fleet, AWS))[0]);
+    let verdict = verdicts.iter().find(|v| v.accused == sibling).unwrap();
+    assert!(!verdict.evidence(&w.fleet, &found).contains("erring"));
+}
+
+#[test]
+fn it_is_tried_again_after_a_minute_and_later_each_time() {
+    for failed in [30, 100] {
+        let mut w = World::settled(fleet(4));
+        w.run(30_000);
+        let before = w.plan().clone();
+        for hold in [60_000, 120_000, 240_000] {
+            let endpoint = measure(&mut w, 2, [(100, failed); 3], [(300, 0); 3]);
+            w.tick(500);
+            let start = w.clock;
+            w.endpoints.clear();
+            while !w.plan().endpoints_out.is_empty() {
+                assert_eq!(w.plan().endpoints_out, [endpoint]);
+                w.tick(500);
+                assert_place_stays(&w, &before);
+                assert!(w.clock < start + 500_000);
+            }
+            let took = w.clock - start;
+            // What failed outright takes the slow way up besides.
+            assert!((hold..=hold + 5_500).contains(&took), "{took} ms, not {hold}");
+            assert_eq!(health(&w, endpoint), Health::Healthy);
+        }
+        w.clock += 1_000_000;
+        w.tick(500);
+        assert!(w.state.outliers.is_empty());
+    }
+}
+
+#[test]
+fn two_of_four_are_left_and_the_third_is_the_place() {
+    let mut w = World::settled(fleet(4));
+    let well = [(300, 0); 3];
+    let first = measure(&mut w, 0, [(100, 30); 3], well);
+    let second = measure(&mut w, 1, [(100, 100); 3], well);
+    w.tick(500);
+    assert_eq!(w.plan().endpoints_out, [first, second]);
+    w.endpoints.clear();
+    let third = measure(&mut w, 2, [(100, 100); 3], well);
+    w.tick(500);
+    assert_eq!(w.plan().endpoints_out, [first, second]);
+    assert_eq!(health(&w, third), Health::Healthy);
+}
+
+/// Who errs now and then is better than nobody.
+#[test]
+fn it_serves_again_when_its_siblings_are_dead() {
+    let mut w = World::settled(fleet(2));
+    let endpoint = measure(&mut w, 0, [(100, 30); 3], [(300, 0); 3]);
+    w.tick(500);
+    assert_eq!(w.plan().endpoints_out, [endpoint]);
+    w.endpoints.clear();
+    let sibling = endpoints_in(&w.fleet, region(&w.fleet, AWS))[1];
+    for _ in 0..6 {
+        assert!(w.look(500, |e| e == sibling.at()).is_empty());
+        assert!(!w.plan().endpoints_out.contains(&endpoint) || !w.plan().endpoints_out.contains(&sibling));
+    }
+    assert_eq!((w.plan().endpoints_out.as_slice(), health(&w, endpoint)), (&[sibling][..], Health::Healthy));
+}
+
+#[test]
+fn what_the_probers_see_too_is_back_when_they_see_it_well() {
+    let mut w = World::settled(fleet(4));
+    let endpoint = measure(&mut w, 1, [(100, 100); 3], [(300, 0); 3]);
+    assert!(w.look(500, |e| e == endpoint.at()).is_empty());
+    w.endpoints.clear();
+    assert!(w.look(500, |e| e == endpoint.at()).is_empty());
+    assert!(w.state.outliers.is_empty() && health(&w, endpoint) == Health::Down);
+    let start = w.clock;
+    while health(&w, endpoint) == Health::Down {
+        w.tick(500);
+    }
+    assert!(w.clock - start <= 5_500, "the slow way up, and no trial");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// Whatever the edges say of single endpoints: who is left out anew is by the rule, written down again; no region or
+    /// provider changes by it, no place loses more than half; the plan has no fault at any step, and judging again finds the same.
+    #[test]
+    fn an_outlier_needs_its_rule(
+        rounds in prop::collection::vec(
+            (
+                prop::collection::btree_map(0_usize..4, prop::collection::vec((0_u64..120, 0_u64..120), 3), 0..4),
+                prop::collection::vec((0_u64..300, 0_u64..20), 3),
+                prop::collection::btree_set(2_usize..4, 0..3),
+            ),
+            1..6,
+        ),
+        gap in 500_u64..40_000,
+    ) {
+        let mut w = World::settled(fleet(4));
+        let own = endpoints_in(&w.fleet, region(&w.fleet, AWS));
+        let three = |of: &[(u64, u64)]| [0, 1, 2].map(|i| (of[i].0, of[i].1.min(of[i].0)));
+        for (rows, rest, dead) in rounds {
+            let rest = row(&w.fleet, AWS, three(&rest));
+            w.traffic = if rest.edges > 0 { vec![rest] } else { vec![] };
+            let one = |(at, edges): (&usize, &Vec<(u64, u64)>)| {
+                EndpointTraffic { endpoint: own[*at], traffic: row(&w.fleet, AWS, three(edges)) }
+            };
+            w.endpoints = rows.iter().map(one).filter(|r| r.traffic.edges > 0).collect();
+            let before = w.state.outliers.clone();
+            let faults = w.look(gap, |e| dead.iter().any(|d| own[*d].at() == e));
+            prop_assert!(faults.is_empty(), "{:?}", faults);
+            let stood = |o: &Outlier| before.iter().any(|b| b.endpoint == o.endpoint && b.blame.health == o.blame.health);
+            for o in w.state.outliers.iter().filter(|o| o.stands() && !stood(o)) {
+                let t = w.endpoints.iter().find(|e| e.endpoint == o.endpoint).unwrap().traffic;
+                let say = t.failing + if o.blame.health == Health::Down { 0 } else { t.erring };
+                prop_assert!(t.edges >= 2 && say * 2 > t.edges && t.errors >= 5, "{:?}", t);
+                prop_assert!(rest.edges > 0 && rest.errors * 20 < rest.issued, "{:?}", rest);
+                prop_assert!(t.errors * rest.issued > 2 * rest.errors * t.issued, "{:?} {:?}", t, rest);
+            }
+            let left = w.state.outliers.iter().filter(|o| o.stands()).count();
+            prop_assert!(left <= 2, "{left} of four");
+            let (input, output) = w.last.clone().unwrap();
+            let again = tidegate_planner::cycle(&CycleInput { state: output.state.clone(), ..input });
+            prop_assert_eq!(&again.state.outliers, &output.state.outliers);
+            prop_assert_eq!(again.state.plan, output.state.plan);
+            // Two dead of four are no region's fall, and what the edges say of one endpoint adds nothing.
+            prop_assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down));
+        }
+    }
+}

@@ -1,0 +1,724 @@
+//! The edges' own requests as evidence: who is blamed, what follows, when it is tried again; and gray places, which are left
+//! step by step.
+
+use crate::support::*;
+use crate::world::World;
+use proptest::prelude::*;
+use std::collections::BTreeMap;
+use tidegate_domain::*;
+use tidegate_planner::{cycle, lint, why};
+
+const ALL: u64 = 1_000;
+
+/// What three edges of a group measured: 1,000 requests each, so many per mille failed.
+fn row(fleet: &Fleet, group_name: &str, place: &str, per_mille: [u64; 3]) -> Traffic {
+    let rate = |e: u64| e * 10_000 / ALL;
+    let of = |from: u16, to: u16| {
+        per_mille.iter().filter(|e| (u64::from(from)..u64::from(to)).contains(&rate(**e))).count() as u32
+    };
+    Traffic {
+        service: ServiceIx(0),
+        region: region(fleet, place),
+        group: group(fleet, group_name),
+        edges: 3,
+        erring: of(Traffic::ERRING.get(), Traffic::FAILING.get()),
+        failing: of(Traffic::FAILING.get(), u16::MAX),
+        answered: per_mille.iter().filter(|e| **e < ALL / 2).count() as u32,
+        issued: 3 * ALL,
+        errors: per_mille.iter().sum(),
+        slow: 0,
+        slow_requests: 0,
+        slow_took: Millis(0),
+        slow_usual: Millis(0),
+    }
+}
+
+/// One cycle under this traffic.
+fn tick(w: &mut World, ms: u64, traffic: &[Traffic]) -> CycleOutput {
+    w.clock += ms;
+    let mut input = w.input();
+    input.view.traffic = traffic.to_vec();
+    let output = cycle(&input);
+    let faults = lint::check(&input, &output);
+    assert!(faults.is_empty(), "{faults:#?}");
+    let again = cycle(&CycleInput { state: output.state.clone(), ..input });
+    assert_eq!(again.state.plan, output.state.plan, "the same view again changes nothing");
+    assert_eq!(again.state.blamed, output.state.blamed);
+    w.state = output.state.clone();
+    output
+}
+
+fn health(w: &World, place: &str) -> Health {
+    let e = endpoints_in(&w.fleet, region(&w.fleet, place))[0];
+    w.state.endpoints[e.at()].health
+}
+
+const AWS: &str = "aws/eu-central-1";
+const AZURE: &str = "azure/westeurope";
+
+#[test]
+fn who_is_blamed() {
+    type Rows<'a> = &'a [(&'a str, &'a str, [u64; 3])];
+    let rows: [(&str, Rows, Health); 12] = [
+        ("503 to everybody", &[("edge-de", AWS, [ALL; 3]), ("edge-de", AZURE, [0; 3])], Health::Down),
+        ("half of all", &[("edge-de", AWS, [500; 3]), ("edge-de", AZURE, [49; 3])], Health::Down),
+        ("twelve per cent", &[("edge-de", AWS, [120; 3]), ("edge-de", AZURE, [0; 3])], Health::Degraded),
+        ("five per cent", &[("edge-de", AWS, [50; 3]), ("edge-de", AZURE, [0; 3])], Health::Degraded),
+        ("four per cent", &[("edge-de", AWS, [40; 3]), ("edge-de", AZURE, [0; 3])], Health::Healthy),
+        ("one edge of three", &[("edge-de", AWS, [ALL, 0, 0]), ("edge-de", AZURE, [0; 3])], Health::Healthy),
+        ("two of three", &[("edge-de", AWS, [ALL, ALL, 0]), ("edge-de", AZURE, [0; 3])], Health::Down),
+        ("it follows", &[("edge-de", AWS, [ALL; 3]), ("edge-de", AZURE, [ALL; 3])], Health::Healthy),
+        ("another group sees it well", &[("edge-de", AWS, [ALL; 3]), ("edge-us", AWS, [0; 3])], Health::Healthy),
+        ("both groups", &[("edge-de", AWS, [ALL; 3]), ("edge-us", AWS, [ALL; 3])], Health::Down),
+        ("nothing else is measured", &[("edge-de", AWS, [ALL; 3])], Health::Down),
+        ("nothing", &[], Health::Healthy),
+    ];
+    for (what, rows, expected) in rows {
+        let mut w = World::settled(payroll());
+        let traffic: Vec<Traffic> = rows.iter().map(|(g, p, e)| row(&w.fleet, g, p, *e)).collect();
+        tick(&mut w, 500, &traffic);
+        assert_eq!(health(&w, AWS), expected, "{what}");
+        // A region or provider falls by the electorate alone.
+        assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down), "{what}");
+    }
+    // One edge alone, and few failures, are noise.
+    for change in [|t: &mut Traffic| (t.edges, t.failing) = (1, 1), |t: &mut Traffic| (t.issued, t.errors) = (40, 4)] {
+        let mut w = World::settled(payroll());
+        let mut accused = row(&w.fleet, "edge-de", AWS, [120; 3]);
+        change(&mut accused);
+        let well = row(&w.fleet, "edge-de", AZURE, [0; 3]);
+        tick(&mut w, 500, &[accused, well]);
+        assert_eq!(health(&w, AWS), Health::Healthy);
+    }
+}
+
+/// Groups `edge-0`, `edge-1`, … in Germany, and one service.
+fn many_groups(count: usize) -> Fleet {
+    let names: Vec<String> = (0..count).map(|i| format!("edge-{i}")).collect();
+    let places = names.iter().fold(payroll_places(), |b, name| b.group(name, "DE", "europe"));
+    let demand: Vec<(&str, u64)> = names.iter().map(|name| (name.as_str(), 10)).collect();
+    let service = places.service("payroll").class("eu", only(&["DE", "NL"]), 0, &demand).endpoints_everywhere(2);
+    payroll_vantages(service).build()
+}
+
+/// What the edges of a group measured who sent `requests` each, of which these failed.
+fn few(fleet: &Fleet, group: usize, place: &str, requests: u64, errors: &[u64]) -> Traffic {
+    let count = |of: &dyn Fn(Bps) -> bool| errors.iter().filter(|e| of(Traffic::rate(requests, **e))).count() as u32;
+    Traffic {
+        group: GroupIx::from(group),
+        edges: count(&|_| true),
+        erring: count(&|r| r >= Traffic::ERRING && r < Traffic::FAILING),
+        failing: count(&|r| r >= Traffic::FAILING),
+        answered: count(&|r| r < Traffic::FAILING),
+        issued: requests * errors.len() as u64,
+        errors: errors.iter().sum(),
+        ..row(fleet, "edge-0", place, [0; 3])
+    }
+}
+
+/// Thirty groups of three edges, each of which sent twenty requests, and 6 % fail: by chance some group always sees hardly any.
+#[test]
+fn a_few_requests_that_went_well_speak_for_nobody() {
+    let mut w = World::settled(many_groups(30));
+    let (settled, mut found, mut seed) = (w.state.clone(), 0, 1_u64);
+    let mut fails = |_| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        u64::from((seed >> 33) % 100 < 6)
+    };
+    for _ in 0..40 {
+        let mut traffic = vec![few(&w.fleet, 0, AZURE, 20, &[0; 3])];
+        for group in 0..30 {
+            let errors = [0; 3].map(|_| (0..20).map(&mut fails).sum::<u64>());
+            traffic.push(few(&w.fleet, group, AWS, 20, &errors));
+        }
+        w.state = settled.clone();
+        tick(&mut w, 500, &traffic);
+        found += u32::from(health(&w, AWS) == Health::Degraded);
+    }
+    println!("found in {found} of 40 windows");
+    assert!(found >= 34, "{found} of 40");
+}
+
+/// What fails for one group alone is its path, however many edges it has: the others stay where they are.
+#[test]
+fn a_group_that_is_served_well_speaks_for_the_place() {
+    for (failing, requests, well, spared) in
+        [(20, 20, 20, true), (5, 20, 20, false), (3, 20, 60, true), (3, 20, 20, false), (10, 20, 20, true)]
+    {
+        let mut w = World::settled(many_groups(2));
+        let traffic = [
+            few(&w.fleet, 0, AWS, requests, &[failing; 9]),
+            few(&w.fleet, 1, AWS, well, &[0; 3]),
+            few(&w.fleet, 0, AZURE, 20, &[0; 3]),
+        ];
+        tick(&mut w, 500, &traffic);
+        assert_eq!(health(&w, AWS) == Health::Healthy, spared, "{failing} of {requests}, and none of {well}");
+    }
+}
+
+#[test]
+fn what_fails_by_its_requests_is_left_at_once_and_says_why() {
+    let mut w = World::settled(payroll());
+    assert!(w.share("payroll/eu", "edge-de", AWS) > 0);
+    let traffic = [row(&w.fleet, "edge-de", AWS, [ALL, ALL, 800]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    let out = tick(&mut w, 500, &traffic);
+    let r = region(&w.fleet, AWS);
+    for s in &w.plan().splits {
+        assert_eq!(s.share(r), Bps::ZERO);
+    }
+    let m = out.report.moves.iter().find(|m| m.share.get() > 0).unwrap();
+    assert_eq!(m.kind, MoveKind::Safety);
+    assert_eq!(why::sentence(&m.cause, &w.fleet), "3 of 3 edges see 93.33 % of their requests fail there");
+    let found = &why::findings(&w.state, &w.fleet)[0];
+    assert_eq!((found.kind, found.name.as_str(), found.word), ("place", "payroll in aws/eu-central-1", "failing"));
+}
+
+#[test]
+fn it_is_tried_again_after_a_minute_and_later_each_time() {
+    let mut w = World::settled(payroll());
+    let bad = [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    for hold in [60_000, 120_000, 240_000] {
+        tick(&mut w, 500, &bad);
+        let start = w.clock;
+        assert_eq!(health(&w, AWS), Health::Down);
+        while health(&w, AWS) != Health::Healthy {
+            tick(&mut w, 500, &bad[1..]);
+            assert!(w.clock < start + 500_000);
+        }
+        // Then the slow way up besides.
+        let took = w.clock - start;
+        assert!((hold + 4_000..=hold + 5_000).contains(&took), "{took} ms, not {hold}");
+    }
+    // Long enough well: forgotten.
+    w.clock += 1_000_000;
+    tick(&mut w, 500, &[]);
+    assert!(w.state.blamed.is_empty());
+}
+
+#[test]
+fn what_the_probers_see_too_is_back_when_they_see_it_well() {
+    let mut w = World::settled(payroll());
+    let bad = [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    tick(&mut w, 500, &bad);
+    assert_eq!(w.state.blamed.len(), 1);
+    w.dead = vec![region(&w.fleet, AWS)];
+    tick(&mut w, 500, &bad);
+    assert!(w.state.blamed.is_empty() && health(&w, AWS) == Health::Down);
+    w.dead.clear();
+    let start = w.clock;
+    while health(&w, AWS) == Health::Down {
+        tick(&mut w, 500, &bad[1..]);
+    }
+    assert_eq!(w.clock - start, 5_000, "the slow way up, and no trial");
+}
+
+/// One of the probers outside, by turns, finds AWS's place failing as a third of the edges' requests do.
+#[test]
+fn who_errs_by_a_third_is_neither_down_nor_unknown() {
+    let (aws, mut changes) = (AWS, 0);
+    let mut w = World::settled(payroll());
+    let third = [row(&w.fleet, "edge-de", aws, [330; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    let mut was = Health::Healthy;
+    for turn in 0..120_usize {
+        w.clock += 500;
+        let mut input = w.input();
+        input.view.traffic = third.to_vec();
+        // None, half or three quarters of all votes, and never all but one.
+        let failing = |v: VantageIx| v.at() % 4 < [0, 2, 3][turn % 3];
+        let here = region(&w.fleet, aws);
+        let sees = |v, e: EndpointIx| match w.fleet.endpoints[e.at()].region == here && failing(v) {
+            true => TargetState::Failing,
+            false => TargetState::Ok,
+        };
+        input.view.reports = view_of(&w.fleet, input.now, sees).reports;
+        let output = cycle(&input);
+        assert!(lint::check(&input, &output).is_empty());
+        w.state = output.state.clone();
+        let is = health(&w, aws);
+        assert!(matches!(is, Health::Healthy | Health::Degraded), "turn {turn}: {is:?}");
+        assert_eq!(w.state.regions[here.at()].0, is, "turn {turn}");
+        changes += u32::from(is != was);
+        was = is;
+    }
+    assert_eq!(changes, 1);
+    // Beyond doubt it is Down, whatever got through just before.
+    w.dead = vec![region(&w.fleet, aws)];
+    tick(&mut w, 500, &third);
+    assert_eq!(health(&w, aws), Health::Down);
+}
+
+/// More than half would go by the probers' word, who agree; but the edges get answers there.
+#[test]
+fn edges_whose_requests_get_there_join_the_doubt() {
+    let lost = ["aws/eu-central-1", "azure/germanywest"];
+    for (failing, held) in [(0, true), (490, true), (500, false), (ALL, false)] {
+        let mut w = World::settled(two_services());
+        w.dead = lost.iter().map(|p| region(&w.fleet, p)).collect();
+        let traffic: Vec<Traffic> = lost.iter().map(|p| row(&w.fleet, "edge-de", p, [failing; 3])).collect();
+        let mut doubt = false;
+        for _ in 0..6 {
+            let out = tick(&mut w, 500, &traffic);
+            doubt |= out.report.alarms.contains(&Alarm::Doubt { service: ServiceIx(0) });
+        }
+        let down = lost.iter().filter(|p| health(&w, p) == Health::Down).count();
+        assert_eq!((down, doubt), if held { (0, true) } else { (2, false) }, "{failing} per mille");
+        // Edges that send nothing there any more have no word: what the probers say stands.
+        for _ in 0..6 {
+            tick(&mut w, 500, &[]);
+        }
+        assert!(lost.iter().all(|p| health(&w, p) == Health::Down));
+    }
+}
+
+/// Two of three equal places fail whatever the edges ask: neither is Down by that word alone, and both are left in steps.
+#[test]
+fn most_of_a_service_is_never_taken_at_once_by_the_edges_word() {
+    let mut w = World::settled(two_services());
+    w.run(30_000);
+    let (one, two, well) = ("aws/eu-central-1", "azure/germanywest", "gcp/europe-west3");
+    let traffic = [(one, ALL), (two, ALL), (well, 0)].map(|(p, e)| row(&w.fleet, "edge-de", p, [e; 3]));
+    let on = |w: &World| w.share("a/eu", "edge-de", one) + w.share("a/eu", "edge-de", two);
+    let (cap, start, mut was) = (w.fleet.rules.share_cap.get(), w.clock, on(&w));
+    assert!(was > cap);
+    while was > 0 {
+        let out = tick(&mut w, 500, &traffic);
+        assert!(w.state.endpoints.iter().all(|e| e.health != Health::Down), "two of three at once");
+        assert!(out.report.alarms.is_empty(), "nothing is held: {:?}", out.report.alarms);
+        let is = on(&w);
+        assert!(is <= was && was - is <= cap, "{was} to {is}");
+        was = is;
+        assert!(w.clock - start <= 25_000, "{was} left");
+    }
+}
+
+/// Two places, of which AWS's has six tenths of the service and carries as much of it.
+fn six_to_four() -> World {
+    let builder = three_areas()
+        .region(AWS, "DE", "europe", 600, 100)
+        .region(AZURE, "NL", "europe", 400, 120)
+        .outside("outside/frankfurt", "DE", "europe")
+        .outside("elsewhere/paris", "FR", "europe")
+        .group("edge-de", "DE", "europe")
+        .service("payroll")
+        .class("eu", only(&["DE", "NL"]), 0, &[("edge-de", 300)])
+        .endpoints_everywhere(2)
+        .vantage("aws-1", AWS)
+        .vantage("azure-1", AZURE)
+        .vantage("outside-1", "outside/frankfurt")
+        .vantage("elsewhere-1", "elsewhere/paris");
+    let mut fleet = builder.build();
+    fleet.classes[0].provider_share_max = Bps::clamped(6000);
+    let mut w = World::settled(fleet);
+    w.run(30_000);
+    assert_eq!(w.share("payroll/eu", "edge-de", AWS), 6_000);
+    w
+}
+
+/// Every probe is answered well. Whether all requests fail there or an eighth: the first step is made at once, the second when that
+/// has settled.
+#[test]
+fn a_place_with_most_of_a_service_is_left_by_steps() {
+    for per_mille in [ALL, 600, 120] {
+        let mut w = six_to_four();
+        let bad = [row(&w.fleet, "edge-de", AWS, [per_mille; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+        let (start, mut steps) = (w.clock, Vec::new());
+        while w.clock < start + 40_000 {
+            let was = w.share("payroll/eu", "edge-de", AWS);
+            let out = tick(&mut w, 500, &bad);
+            let is = w.share("payroll/eu", "edge-de", AWS);
+            assert_eq!(health(&w, AWS), Health::Degraded, "{per_mille} per mille");
+            assert!(out.report.alarms.is_empty(), "{per_mille} per mille: {:?}", out.report.alarms);
+            if is != was {
+                assert_eq!(out.report.moves[0].kind, MoveKind::Voluntary);
+                let why = why::sentence(&out.report.moves[0].cause, &w.fleet);
+                assert!(why.starts_with("3 of 3 edges see "), "{why}");
+                steps.push((w.clock - start, is));
+            }
+        }
+        assert_eq!(steps, [(500, 2_600), (10_500, 0)], "{per_mille} per mille");
+    }
+}
+
+/// As before, until the probers find it failing too, beyond doubt: what is left of it goes at once.
+#[test]
+fn probers_beyond_doubt_take_the_rest_of_it() {
+    let mut w = six_to_four();
+    let bad = [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    tick(&mut w, 500, &bad);
+    assert_eq!(w.share("payroll/eu", "edge-de", AWS), 2_600);
+    w.dead = vec![region(&w.fleet, AWS)];
+    for _ in 0..2 {
+        tick(&mut w, 500, &bad);
+    }
+    assert_eq!((health(&w, AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Down, 0));
+}
+
+/// It lost its first step, and where that went as much fails: no second one.
+#[test]
+fn most_of_a_service_is_not_left_for_what_fails_as_well() {
+    let mut w = six_to_four();
+    let at =
+        |w: &World, azure: u64| [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [azure; 3])];
+    let first = at(&w, 0);
+    tick(&mut w, 500, &first);
+    assert_eq!(w.share("payroll/eu", "edge-de", AWS), 2_600);
+    let (follows, mut said) = (at(&w, 600), false);
+    for _ in 0..60 {
+        let out = tick(&mut w, 500, &follows);
+        assert!(w.share("payroll/eu", "edge-de", AWS) >= 2_600, "{:?}", out.report.moves);
+        said |= out.report.alarms.contains(&Alarm::Followed { service: ServiceIx(0) });
+    }
+    assert!(said, "and people are called");
+}
+
+#[test]
+fn gray_is_left_by_steps_and_nothing_goes_there() {
+    let mut w = World::settled(payroll());
+    w.run(30_000);
+    let cap = w.fleet.rules.share_cap.get();
+    let bad = [row(&w.fleet, "edge-de", AWS, [120; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    let mut was = w.share("payroll/eu", "edge-de", AWS);
+    let start = w.clock;
+    assert!(was > cap, "more than a step");
+    while was > 0 {
+        let out = tick(&mut w, 500, &bad);
+        let is = w.share("payroll/eu", "edge-de", AWS);
+        assert!(is <= was && was - is <= cap, "{was} to {is}");
+        if is < was {
+            let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
+            assert_eq!(m.kind, MoveKind::Voluntary);
+            assert_eq!(why::sentence(&m.cause, &w.fleet), "3 of 3 edges see 12 % of their requests fail there");
+        }
+        was = is;
+        assert!(w.clock - start <= 12_000, "{was} left");
+    }
+    let left = w.clock - start;
+    println!("sixty per cent of a class, gray: left after {left} ms");
+    assert!(w.fleet.endpoints.iter().zip(&w.state.endpoints).all(|(e, h)| {
+        h.health == Health::Healthy || (e.region == region(&w.fleet, AWS) && h.health == Health::Degraded)
+    }));
+}
+
+#[test]
+fn the_switch_for_safety_holds_what_leaves_a_gray_place() {
+    let mut w = World::settled(payroll());
+    w.run(30_000);
+    let bad = [row(&w.fleet, "edge-de", AWS, [120; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    let was = w.share("payroll/eu", "edge-de", AWS);
+    w.intents.automation.safety = Switch::Paused { reason: "test".to_owned(), by: Subject::default(), until: None };
+    for _ in 0..40 {
+        let out = tick(&mut w, 500, &bad);
+        assert_eq!(w.share("payroll/eu", "edge-de", AWS), was, "{:?}", out.report.moves);
+    }
+    w.intents.automation.safety = Switch::On;
+    for _ in 0..40 {
+        tick(&mut w, 500, &bad);
+    }
+    assert_eq!(w.share("payroll/eu", "edge-de", AWS), 0, "and lets it go when it is on again");
+}
+
+/// So many per mille fail at AWS's place, at Azure's, and everywhere else.
+fn everywhere(w: &World, aws: u64, azure: u64, others: u64) -> Vec<Traffic> {
+    let at = |p: &str| match p {
+        AWS => aws,
+        AZURE => azure,
+        _ => others,
+    };
+    w.fleet.regions.iter().map(|r| r.name.to_string()).map(|p| row(&w.fleet, "edge-de", &p, [at(&p); 3])).collect()
+}
+
+/// AWS's place errs by 12 % and has just lost its first step. What the class had there before, and the moment.
+fn after_a_first_step(usual: u64) -> (World, u16, u64) {
+    let mut w = World::settled(payroll());
+    w.run(30_000);
+    let start = w.share("payroll/eu", "edge-de", AWS);
+    let (gray, began) = (everywhere(&w, 120, usual, usual), w.clock);
+    while w.share("payroll/eu", "edge-de", AWS) == start {
+        tick(&mut w, 500, &gray);
+        assert!(w.clock < began + 30_000, "no first step");
+    }
+    assert!(w.share("payroll/eu", "edge-de", AWS) > 0, "a second step is left to take");
+    let now = w.clock;
+    (w, start, now)
+}
+
+#[test]
+fn no_step_goes_where_half_as_much_fails() {
+    let mut w = World::settled(payroll());
+    w.run(30_000);
+    let start = w.share("payroll/eu", "edge-de", AWS);
+    // What fails elsewhere is no reason to blame those, but half of what fails here.
+    let alike = everywhere(&w, 90, 49, 49);
+    let mut said = false;
+    for _ in 0..40 {
+        let out = tick(&mut w, 500, &alike);
+        assert_eq!(w.share("payroll/eu", "edge-de", AWS), start);
+        let follows = |r: &Reason| matches!(r, Reason::Assertion { rule } if rule.contains("follows the traffic"));
+        said |= out.report.splits.iter().any(|s| s.waits.iter().any(follows));
+    }
+    assert!(said);
+    let less = everywhere(&w, 90, 40, 40);
+    for _ in 0..4 {
+        tick(&mut w, 500, &less);
+    }
+    assert!(w.share("payroll/eu", "edge-de", AWS) < start);
+}
+
+#[test]
+fn what_follows_the_traffic_goes_back_in_steps_and_pages() {
+    let (mut w, start, from) = after_a_first_step(0);
+    let (cap, mut was) = (w.fleet.rules.share_cap.get(), w.share("payroll/eu", "edge-de", AWS));
+    // Half of what failed at the origin fails wherever its traffic went.
+    let follows = everywhere(&w, 120, 60, 60);
+    let mut said = None;
+    while was < start {
+        let out = tick(&mut w, 500, &follows);
+        let is = w.share("payroll/eu", "edge-de", AWS);
+        assert!(is >= was && is - was <= cap, "{was} to {is}: back, in steps, and no further away");
+        assert!(w.clock - from <= 30_000, "still {was} of {start}");
+        if is > was {
+            let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
+            assert_eq!(m.kind, MoveKind::Voluntary);
+            said = Some(why::sentence(&m.cause, &w.fleet));
+        }
+        let followed = !w.state.followed.is_empty();
+        assert_eq!(out.report.alarms.contains(&Alarm::Followed { service: ServiceIx(0) }), followed);
+        was = is;
+    }
+    let said = said.unwrap();
+    assert!(said.starts_with("what failed in aws/eu-central-1 came along to "), "{said}");
+    println!("back {} ms after the first step", w.clock - from);
+    let found = why::findings(&w.state, &w.fleet).into_iter().find(|f| f.kind == "service").unwrap();
+    assert_eq!((found.name.as_str(), found.word), ("payroll", "followed by its problem"));
+    assert!(found.evidence.contains("12 % of the requests failed in aws/eu-central-1"), "{}", found.evidence);
+    // While it goes on, nobody is left for it.
+    for _ in 0..400 {
+        tick(&mut w, 500, &follows);
+        assert_eq!(w.share("payroll/eu", "edge-de", AWS), start);
+        assert!(w.state.endpoints.iter().all(|e| e.health == Health::Healthy));
+    }
+    // Once it is over, it is forgotten.
+    let well = everywhere(&w, 0, 0, 0);
+    for _ in 0..600 {
+        tick(&mut w, 500, &well);
+    }
+    assert!(w.state.followed.is_empty() && w.state.received.is_empty() && w.state.blamed.is_empty());
+}
+
+#[test]
+fn what_receivers_show_is_held_against_the_excess() {
+    // (usual everywhere, at Azure's afterwards, at the others afterwards, goes on, what)
+    let rows = [
+        (0, 40, 0, true, "less than half of it"),
+        (0, 120, 0, true, "another receiver is well: it is that one's own"),
+        (45, 45, 45, true, "as much as always"),
+        (45, 100, 100, false, "most of what is over the usual"),
+        (0, 120, 120, false, "all of it"),
+    ];
+    for (usual, azure, others, goes_on, what) in rows {
+        let (mut w, start, from) = after_a_first_step(usual);
+        let traffic = everywhere(&w, 120, azure, others);
+        while w.clock < from + 40_000 {
+            tick(&mut w, 500, &traffic);
+        }
+        let is = w.share("payroll/eu", "edge-de", AWS);
+        assert_eq!(is, if goes_on { 0 } else { start }, "{what}");
+        assert_eq!(w.state.followed.is_empty(), goes_on, "{what}");
+    }
+}
+
+#[test]
+fn a_receiver_is_not_blamed_before_it_could_show_itself() {
+    let (mut w, _, from) = after_a_first_step(0);
+    let hot = everywhere(&w, 120, 900, 0);
+    let azure = |w: &World| health(w, AZURE);
+    while azure(&w) == Health::Healthy {
+        tick(&mut w, 500, &hot);
+        assert!(w.clock <= from + 10_000, "then its failures are its own");
+    }
+    assert!(w.clock > from + 5_500, "{}", w.clock - from);
+}
+
+/// Eight in ten fail: the place is Down, and everything went at once. Where it went, as many fail.
+#[test]
+fn what_follows_a_safety_move_spreads_no_further() {
+    let mut w = World::settled(payroll());
+    w.run(30_000);
+    let start = w.share("payroll/eu", "edge-de", AWS);
+    let bad = everywhere(&w, 800, 0, 0);
+    tick(&mut w, 500, &bad);
+    assert_eq!((health(&w, AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Down, 0));
+    let took: Vec<RegionIx> = w.state.received.iter().map(|r| r.to).collect();
+    let began = w.clock;
+    // A place that took nothing is well, and would be left for.
+    let places: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).filter(|p| p != AWS).collect();
+    let rate = |p: &str| if took.contains(&region(&w.fleet, p)) { 800 } else { 0 };
+    let follows: Vec<Traffic> = places.iter().map(|p| row(&w.fleet, "edge-de", p, [rate(p); 3])).collect();
+    assert!(follows.iter().any(|t| t.errors == 0) && follows.iter().any(|t| t.errors > 0));
+    let mut paged = false;
+    while w.share("payroll/eu", "edge-de", AWS) < start {
+        let out = tick(&mut w, 500, &follows);
+        paged |= out.report.alarms.contains(&Alarm::Followed { service: ServiceIx(0) });
+        let others =
+            w.fleet.endpoints.iter().zip(&w.state.endpoints).filter(|(e, _)| e.region != region(&w.fleet, AWS));
+        assert!(others.clone().all(|(_, h)| h.health == Health::Healthy), "after {} ms", w.clock - began);
+        assert!(w.clock - began <= 60_000 + w.fleet.rules.min_residency.0 + 60_000);
+    }
+    assert!(paged);
+    println!("all back {} ms after the safety move", w.clock - began);
+}
+
+#[test]
+fn the_origin_that_is_well_again_ends_it() {
+    let (mut w, start, from) = after_a_first_step(0);
+    let follows = everywhere(&w, 120, 120, 120);
+    while w.state.followed.is_empty() {
+        tick(&mut w, 500, &follows);
+        assert!(w.clock <= from + 10_000);
+    }
+    // From now on AWS's place is well, and what took its traffic is not: that is a fault of its own.
+    let own = everywhere(&w, 0, 120, 0);
+    for _ in 0..10 {
+        tick(&mut w, 500, &own);
+    }
+    assert!(w.state.followed.is_empty());
+    assert_eq!(health(&w, AZURE), Health::Degraded);
+    while w.clock < from + 90_000 {
+        tick(&mut w, 500, &own);
+    }
+    assert!(w.share("payroll/eu", "edge-de", AZURE) == 0 && w.share("payroll/eu", "edge-de", AWS) <= start.max(10_000));
+}
+
+#[test]
+fn slow_by_the_probers_is_gray_too_and_half_of_a_service_stays() {
+    let fleet = two_services();
+    let mut w = World::settled(fleet);
+    w.run(30_000);
+    let well = region(&w.fleet, "gcp/europe-west3");
+    let before: Vec<RegionIx> = w.plan().splits.iter().flat_map(|s| s.weights.iter().map(|x| x.region)).collect();
+    for _ in 0..80 {
+        w.clock += 500;
+        let mut input = w.input();
+        let sees = |_, e: EndpointIx| match w.fleet.endpoints[e.at()].region == well {
+            true => TargetState::Ok,
+            false => TargetState::Slow,
+        };
+        input.view.reports = view_of(&w.fleet, input.now, sees).reports;
+        let output = cycle(&input);
+        assert!(lint::check(&input, &output).is_empty());
+        w.state = output.state.clone();
+    }
+    // Two of three equal places are slow: one is left, the other keeps what it has.
+    let carries = |r: RegionIx| w.plan().splits.iter().any(|s| s.share(r) > Bps::ZERO);
+    let slow = [region(&w.fleet, "aws/eu-central-1"), region(&w.fleet, "azure/germanywest")];
+    assert!(before.iter().any(|r| slow.contains(r)), "there was something to leave");
+    let left = slow.iter().filter(|r| before.contains(r) && !carries(**r)).count();
+    assert_eq!((left, carries(well)), (1, true));
+}
+
+/// Region and failures per mille at its edges, 20 s after the view before.
+type Rows = &'static [(usize, [u64; 3])];
+
+/// Found by `blame_needs_its_rule`. A place that was failing is well again and needs no ramp any more. Some classes move in that
+/// same cycle; one that stood on a gray place, for want of receivers that are well, may leave for it at once too, and not only
+/// when the same view is judged again.
+#[test]
+fn a_place_that_needs_no_ramp_any_more_takes_at_once_though_others_move() {
+    // (views, who is left and who takes the last step)
+    let found: [([Rows; 5], usize, usize); 2] = [
+        (
+            [
+                &[(5, [0, 600, ALL])],
+                &[(0, [0, 120, 600])],
+                &[(1, [0, 120, 120]), (2, [0, 600, ALL]), (3, [0; 3]), (6, [0, 120, 600])],
+                &[(1, [0; 3]), (3, [0; 3]), (7, [120, 0, 120])],
+                &[(8, [0, 0, 600])],
+            ],
+            0,
+            5,
+        ),
+        (
+            [
+                &[(0, [0; 3]), (3, [0, ALL, 600]), (5, [0, 120, 120])],
+                &[(0, [0, 0, 600]), (1, [0; 3])],
+                &[(4, [0, 120, 0]), (6, [0, 600, 600])],
+                &[(5, [0, 120, 120])],
+                &[(6, [0, 0, 120])],
+            ],
+            5,
+            3,
+        ),
+    ];
+    for (views, left, taker) in found {
+        let mut w = World::settled(payroll());
+        let places: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).collect();
+        let on = |w: &World, place: usize| w.share("payroll/open", "edge-de", &places[place]);
+        let mut before = (0, 0);
+        for view in views {
+            before = (on(&w, left), on(&w, taker));
+            let traffic: Vec<Traffic> = view.iter().map(|(r, e)| row(&w.fleet, "edge-de", &places[*r], *e)).collect();
+            // Each is judged twice: the second time nothing may change.
+            tick(&mut w, 20_000, &traffic);
+        }
+        assert!(before.0 > 0 && before.1 == 0, "{before:?}");
+        assert_eq!((on(&w, left), on(&w, taker)), (0, before.0));
+    }
+}
+
+/// So many cases, unless PROPTEST_CASES says how many.
+fn cases(usual: u32) -> ProptestConfig {
+    let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
+    if std::env::var_os("PROPTEST_CASES").is_some() { config } else { ProptestConfig { cases: usual, ..config } }
+}
+
+proptest! {
+    #![proptest_config(cases(96))]
+
+    /// Whatever the edges say: blame stands only by the rule, written down again; no region or provider falls by it; and the
+    /// plan has no fault at any step.
+    #[test]
+    fn blame_needs_its_rule(
+        rows in prop::collection::vec(
+            prop::collection::btree_map((0_u16..9, 0_u16..2), prop::collection::vec(prop_oneof![Just(0_u64), Just(30), Just(120), Just(600), Just(ALL)], 3), 0..8),
+            1..6,
+        ),
+        gap in 500_u64..30_000,
+    ) {
+        let mut w = World::settled(payroll());
+        for rows in rows {
+            let name = |r: u16| w.fleet.regions[usize::from(r)].name.to_string();
+            let traffic: Vec<Traffic> = rows.iter().map(|((r, g), e)| {
+                row(&w.fleet, ["edge-de", "edge-us"][usize::from(*g)], &name(*r), [e[0], e[1], e[2]])
+            }).collect();
+            let before = w.state.blamed.clone();
+            tick(&mut w, gap, &traffic);
+            let mut by: BTreeMap<RegionIx, Vec<&Traffic>> = BTreeMap::new();
+            for t in &traffic {
+                by.entry(t.region).or_default().push(t);
+            }
+            let rate = |ts: &[&Traffic]| ts.iter().map(|t| t.errors).sum::<u64>() * 10_000 / ts.iter().map(|t| t.issued).sum::<u64>();
+            for b in w.state.blamed.iter().filter(|b| !before.iter().any(|o| (o.region, o.health) == (b.region, b.health))) {
+                if b.health == Health::Healthy {
+                    continue;
+                }
+                let own = &by[&b.region];
+                let say = |t: &Traffic| t.failing + if b.health == Health::Down { 0 } else { t.erring };
+                let (n, of) = (own.iter().map(|t| say(t)).sum::<u32>(), own.iter().map(|t| t.edges).sum::<u32>());
+                // Whoever sees it well does so by chance: not four times the spread below what fails for the others.
+                let (issued, errors) = own.iter().fold((0, 0), |sum, t| (sum.0 + t.issued, sum.1 + t.errors));
+                let by_chance = |t: &Traffic| {
+                    let expected = (errors - t.errors) * t.issued / (issued - t.issued).max(1);
+                    let under = expected.saturating_sub(t.errors);
+                    under * under <= 16 * expected
+                };
+                let spoken_for = own.iter().any(|t| (t.erring + t.failing) * 2 <= t.edges && !by_chance(t));
+                prop_assert!(n * 2 > of && of >= 2 && !spoken_for, "{b:?}");
+                prop_assert!(rate(own) >= if b.health == Health::Down { 5_000 } else { 500 }, "{b:?}");
+                let mut others = by.iter().filter(|(r, _)| **r != b.region).peekable();
+                prop_assert!(others.peek().is_none() || others.any(|(_, ts)| rate(ts) < 500), "{b:?}");
+            }
+            prop_assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down));
+            prop_assert!(w.state.endpoints.iter().any(|h| h.health != Health::Down), "never all of it");
+        }
+    }
+}

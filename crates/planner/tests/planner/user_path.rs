@@ -1,0 +1,85 @@
+//! Places whose health path answers and whose user path does not: left by steps, never down, and the reason names it.
+
+use crate::support::*;
+use crate::world::World;
+use tidegate_domain::*;
+use tidegate_planner::{cycle, lint, why};
+
+const AWS: &str = "aws/eu-central-1";
+
+/// One cycle in which every prober finds the user path of these endpoints failing, and their health checks well.
+fn tick(w: &mut World, ms: u64, gray: impl Fn(&Endpoint) -> bool) -> CycleOutput {
+    w.clock += ms;
+    let mut input = w.input();
+    let seen = view_of(&w.fleet, input.now, |_, e| match gray(&w.fleet.endpoints[e.at()]) {
+        true => TargetState::UserPath,
+        false => TargetState::Ok,
+    });
+    input.view.reports = seen.reports;
+    let output = cycle(&input);
+    let faults = lint::check(&input, &output);
+    assert!(faults.is_empty(), "{faults:#?}");
+    w.state = output.state.clone();
+    output
+}
+
+fn is_down(w: &World) -> bool {
+    let places = w.state.regions.iter().chain(&w.state.providers).any(|h| h.0 == Health::Down);
+    places || w.state.endpoints.iter().any(|e| e.health == Health::Down)
+}
+
+#[test]
+fn it_is_left_by_steps_and_says_why() {
+    let mut w = World::settled(payroll());
+    w.run(30_000);
+    let (place, cap) = (region(&w.fleet, AWS), w.fleet.rules.share_cap.get());
+    let (mut was, start) = (w.share("payroll/eu", "edge-de", AWS), w.clock);
+    assert!(was > cap, "more than a step");
+    while was > 0 {
+        let out = tick(&mut w, 500, |e| e.region == place);
+        let is = w.share("payroll/eu", "edge-de", AWS);
+        assert!(is <= was && was - is <= cap && !is_down(&w), "{was} to {is}");
+        if is < was {
+            let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
+            assert_eq!(m.kind, MoveKind::Voluntary);
+            let said = "the health path answers and the user path does not, or slowly, at 7 of 7 vantages";
+            assert_eq!(why::sentence(&m.cause, &w.fleet), said);
+        }
+        was = is;
+        assert!(w.clock - start <= 12_000, "{was} left");
+    }
+}
+
+/// Where the region is well as a whole, the reason is that of the one service.
+#[test]
+fn one_service_of_two_says_it_for_itself() {
+    let mut w = World::settled(two_services());
+    let place = region(&w.fleet, AWS);
+    let out = tick(&mut w, 500, |e| e.region == place && e.service == ServiceIx(0));
+    assert_eq!(w.state.regions[place.at()].0, Health::Healthy);
+    let reasons = |service: ServiceIx| {
+        let split = out.report.splits.iter().find(|s| w.fleet.classes[s.class.at()].service == service).unwrap();
+        split.regions.iter().find(|r| r.region == place).unwrap().reasons.to_vec()
+    };
+    assert!(
+        matches!(reasons(ServiceIx(0))[0], Reason::UserPath { against: 4, eligible: 4 }),
+        "{:?}",
+        reasons(ServiceIx(0))
+    );
+    assert_eq!(reasons(ServiceIx(1)), [Reason::Chosen]);
+}
+
+/// A path that was mistyped, or a page that broke everywhere, moves nothing: no place is better.
+#[test]
+fn a_wrong_path_empties_nothing() {
+    let mut w = World::settled(payroll());
+    w.run(30_000);
+    let before = w.plan().splits.clone();
+    for _ in 0..240 {
+        tick(&mut w, 500, |_| true);
+        assert!(!is_down(&w));
+        for (now, then) in w.plan().splits.iter().zip(&before) {
+            assert_eq!((&now.weights, now.serving), (&then.weights, then.serving), "at {} ms", w.clock);
+        }
+    }
+}

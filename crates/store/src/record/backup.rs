@@ -1,0 +1,291 @@
+//! A backup of a store as bytes: what it says of itself, blobs, keys with their values, and a hash of it all at its end.
+//!
+//! Format 1: the line `tidegate backup 1`, then frames of one letter, a length in four bytes big-endian, and so many bytes. `H`: when it
+//! was made, milliseconds since 1970 in eight bytes big-endian, and by which program. `B`: a blob. `K`: keys and values, each
+//! after its length in four bytes big-endian. `E`, the last: SHA-256 of every byte before this frame.
+
+use ring::digest::{Context, SHA256};
+use std::io::{self, Read, Write};
+use tidegate_domain::Wall;
+
+const FIRST: &[u8] = b"tidegate backup ";
+const FORMAT: &[u8] = b"1\n";
+/// No frame is longer: keys of one frame are at most what one transaction takes.
+const FRAME_MAX: usize = 4 * 1024 * 1024;
+
+/// Why a backup cannot be read. Reading it again gives the same, but where the disk failed.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// Something else.
+    #[error("it is no backup of Tidegate's store")]
+    Foreign,
+    /// Made by a later program.
+    #[error("it was written by a newer Tidegate: use that one")]
+    Newer,
+    /// Its end is missing.
+    #[error("it is cut short: make it again, or take an older one")]
+    Short,
+    /// It is not what was written.
+    #[error("it is damaged ({0}): take another copy")]
+    Damaged(&'static str),
+    /// The disk or the network.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// What a backup says of itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupHead {
+    /// When it was made.
+    pub at: Wall,
+    /// Version of the program that made it.
+    pub version: String,
+}
+
+/// A part of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BackupPart {
+    /// A blob.
+    Blob(Vec<u8>),
+    /// Keys and their values, in order.
+    Keys(Vec<(String, Vec<u8>)>),
+}
+
+/// Writes a backup, part by part.
+pub struct BackupWriter<W> {
+    out: W,
+    hash: Context,
+}
+impl<W> std::fmt::Debug for BackupWriter<W> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BackupWriter").finish_non_exhaustive()
+    }
+}
+
+impl<W: Write> BackupWriter<W> {
+    /// Begins it.
+    ///
+    /// # Errors
+    /// Those of `out`.
+    pub fn begin(out: W, head: &BackupHead) -> io::Result<Self> {
+        let mut writer = Self { out, hash: Context::new(&SHA256) };
+        writer.bytes(FIRST)?;
+        writer.bytes(FORMAT)?;
+        writer.frame(b'H', &[&head.at.0.to_be_bytes(), head.version.as_bytes()].concat())?;
+        Ok(writer)
+    }
+    fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.hash.update(bytes);
+        self.out.write_all(bytes)
+    }
+    fn frame(&mut self, kind: u8, body: &[u8]) -> io::Result<()> {
+        self.bytes(&[kind])?;
+        self.bytes(&length(body)?)?;
+        self.bytes(body)
+    }
+    /// One more part.
+    ///
+    /// # Errors
+    /// Those of `out`; when the part is larger than 4 MiB.
+    pub fn part(&mut self, part: &BackupPart) -> io::Result<()> {
+        match part {
+            BackupPart::Blob(bytes) => self.frame(b'B', bytes),
+            BackupPart::Keys(keys) => {
+                let mut body = Vec::new();
+                for part in keys.iter().flat_map(|(key, value)| [key.as_bytes(), value]) {
+                    body.extend(length(part)?);
+                    body.extend_from_slice(part);
+                }
+                self.frame(b'K', &body)
+            }
+        }
+    }
+    /// Ends it. Without this it is cut short, and whoever reads it is told so.
+    ///
+    /// # Errors
+    /// Those of `out`.
+    pub fn end(self) -> io::Result<W> {
+        let Self { mut out, hash } = self;
+        let hash = hash.finish();
+        out.write_all(b"E")?;
+        out.write_all(&length(hash.as_ref())?)?;
+        out.write_all(hash.as_ref())?;
+        out.flush()?;
+        Ok(out)
+    }
+}
+
+fn length(bytes: &[u8]) -> io::Result<[u8; 4]> {
+    let length = u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= FRAME_MAX);
+    length
+        .map(u32::to_be_bytes)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a part of a backup is too large"))
+}
+
+/// Reads a backup, part by part. What it gave counts only once [`Self::part`] has said that nothing more comes.
+pub struct BackupReader<R> {
+    input: R,
+    hash: Context,
+    head: BackupHead,
+    ended: bool,
+}
+impl<R> std::fmt::Debug for BackupReader<R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BackupReader").field("head", &self.head).finish_non_exhaustive()
+    }
+}
+
+impl<R: Read> BackupReader<R> {
+    /// Reads what the backup says of itself.
+    ///
+    /// # Errors
+    /// When it is none, or of another format.
+    pub fn begin(mut input: R) -> Result<Self, BackupError> {
+        let mut first = [0; FIRST.len() + FORMAT.len()];
+        let read = fill(&mut input, &mut first)?;
+        let format = first[..read].strip_prefix(FIRST).ok_or(BackupError::Foreign)?;
+        match format {
+            FORMAT => {}
+            _ if read < first.len() => return Err(BackupError::Short),
+            _ => return Err(BackupError::Newer),
+        }
+        let mut hash = Context::new(&SHA256);
+        hash.update(&first);
+        let mut reader = Self { input, hash, head: BackupHead { at: Wall(0), version: String::new() }, ended: false };
+        let (kind, body) = reader.frame()?;
+        let (at, version) =
+            body.split_first_chunk::<8>().filter(|_| kind == b'H').ok_or(BackupError::Damaged("its head"))?;
+        let version = String::from_utf8(version.to_vec()).map_err(|_| BackupError::Damaged("its head"))?;
+        reader.head = BackupHead { at: Wall(i64::from_be_bytes(*at)), version };
+        Ok(reader)
+    }
+    /// What it says of itself.
+    #[must_use]
+    pub fn head(&self) -> &BackupHead {
+        &self.head
+    }
+    fn frame(&mut self) -> Result<(u8, Vec<u8>), BackupError> {
+        let mut begin = [0; 5];
+        if fill(&mut self.input, &mut begin)? < begin.len() {
+            return Err(BackupError::Short);
+        }
+        let [kind, length @ ..] = begin;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > FRAME_MAX {
+            return Err(BackupError::Damaged("a part that is too large"));
+        }
+        let mut body = vec![0; length];
+        if fill(&mut self.input, &mut body)? < length {
+            return Err(BackupError::Short);
+        }
+        if kind != b'E' {
+            self.hash.update(&begin);
+            self.hash.update(&body);
+        }
+        Ok((kind, body))
+    }
+    /// The next part; none at its end, after the whole was compared with its hash.
+    ///
+    /// # Errors
+    /// When it is cut short, damaged, or goes on after its end.
+    pub fn part(&mut self) -> Result<Option<BackupPart>, BackupError> {
+        if self.ended {
+            return Ok(None);
+        }
+        match self.frame()? {
+            (b'B', body) => Ok(Some(BackupPart::Blob(body))),
+            (b'K', body) => {
+                keys(&body).map(|keys| Some(BackupPart::Keys(keys))).ok_or(BackupError::Damaged("its keys"))
+            }
+            (b'E', hash) => {
+                if self.hash.clone().finish().as_ref() != hash {
+                    return Err(BackupError::Damaged("it has another hash"));
+                }
+                if fill(&mut self.input, &mut [0])? > 0 {
+                    return Err(BackupError::Damaged("it goes on after its end"));
+                }
+                self.ended = true;
+                Ok(None)
+            }
+            _ => Err(BackupError::Damaged("a part of an unknown kind")),
+        }
+    }
+}
+
+fn keys(mut body: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
+    let mut part = || -> Option<Vec<u8>> {
+        let (length, rest) = body.split_first_chunk::<4>()?;
+        let (part, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        body = rest;
+        Some(part.to_vec())
+    };
+    let mut keys = Vec::new();
+    while let Some(key) = part() {
+        keys.push((String::from_utf8(key).ok()?, part()?));
+    }
+    body.is_empty().then_some(keys)
+}
+
+/// Reads until `into` is full or nothing more comes; how many bytes came.
+fn fill(input: &mut impl Read, into: &mut [u8]) -> io::Result<usize> {
+    let mut read = 0;
+    while read < into.len() {
+        match input.read(&mut into[read..]) {
+            Ok(0) => break,
+            Ok(more) => read += more,
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(e),
+        }
+    }
+    Ok(read)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backup() -> Vec<u8> {
+        let head = BackupHead { at: Wall(1_700_000_000_000), version: "0.1.0".to_owned() };
+        let mut out = BackupWriter::begin(Vec::new(), &head).unwrap();
+        for part in parts() {
+            out.part(&part).unwrap();
+        }
+        out.end().unwrap()
+    }
+    fn parts() -> [BackupPart; 2] {
+        let keys = vec![("a".to_owned(), vec![1, 2]), ("b/1".to_owned(), Vec::new())];
+        [BackupPart::Blob(b"body".to_vec()), BackupPart::Keys(keys)]
+    }
+    fn read(bytes: &[u8]) -> Result<Vec<BackupPart>, BackupError> {
+        let mut reader = BackupReader::begin(bytes)?;
+        let mut found = Vec::new();
+        while let Some(part) = reader.part()? {
+            found.push(part);
+        }
+        Ok(found)
+    }
+
+    #[test]
+    fn the_format_keeps_its_bytes() {
+        let hex: String = backup().iter().map(|b| format!("{b:02x}")).collect();
+        assert_eq!(hex, include_str!("../../tests/store/record/golden_backup.txt").trim());
+    }
+    #[test]
+    fn what_was_written_is_read() {
+        assert_eq!(read(&backup()).unwrap(), parts());
+    }
+    #[test]
+    fn any_cut_and_any_change_is_found() {
+        let whole = backup();
+        for cut in 0..whole.len() {
+            assert!(read(&whole[..cut]).is_err(), "cut at {cut}");
+            let mut changed = whole.clone();
+            changed[cut] ^= 1;
+            assert!(read(&changed).is_err(), "changed at {cut}");
+        }
+        assert!(matches!(read(&[whole.as_slice(), b"x"].concat()), Err(BackupError::Damaged(_))));
+        assert!(matches!(read(b"SQLite format 3\0 and so on"), Err(BackupError::Foreign)));
+        let newer = [b"tidegate backup 2\n", &whole[18..]].concat();
+        assert!(matches!(read(&newer), Err(BackupError::Newer)));
+    }
+}

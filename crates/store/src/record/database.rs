@@ -1,0 +1,310 @@
+//! The record of one database: who may write, and how far a failover is.
+
+use crate::record::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
+use crate::record::scalars::{health, health_out, jurisdiction};
+use tidegate_domain::{
+    Choice, Epoch, FencedBy, Incarnation, Loss, LossBound, Lsn, MemberId, Members, MilliRps, Millis, Obstacle, Phase,
+    Position, Proof, Record, Refusal, Roster, Sample, Stamp, SyncMode, Wall,
+};
+use tidegate_proto::record as w;
+
+/// Key of a store under which it says which life it is in: eight bytes, big-endian; there is none in its first one.
+pub const INCARNATION: &str = "databases/incarnation";
+
+/// What the keys of all databases' records begin with.
+pub const DATABASES: &str = "databases/of/";
+
+/// Key of the record of the database with this name.
+#[must_use]
+pub fn database_key(name: &str) -> String {
+    format!("{DATABASES}{name}")
+}
+
+record! {
+    encode_database, decode_database, Record, Database, "database";
+}
+
+fn member(field: &'static str, number: u32) -> Result<MemberId, RecordError> {
+    let known = narrow::<u8>(field, number)?;
+    if known < 64 { Ok(MemberId(known)) } else { Err(bad(field, number)) }
+}
+
+impl Wire for Record {
+    type Msg = w::Database;
+    fn to_wire(&self) -> w::Database {
+        let Self { stamp, phase, primary, tried, roster, sample, sync, fenced_by, glass, heir, choice, peak_rate } =
+            self;
+        let Roster { members, acknowledged, leaving } = roster;
+        let SyncMode { quorum, of } = sync;
+        w::Database {
+            stamp: Some(stamp.to_wire()),
+            phase: Some(phase.to_wire()),
+            primary: primary.map(|m| u32::from(m.0)),
+            tried: tried.bits(),
+            members: members.bits(),
+            acknowledged: acknowledged.bits(),
+            leaving: leaving.bits(),
+            sample: sample.as_ref().map(Wire::to_wire),
+            sync_quorum: u32::from(*quorum),
+            sync_of: of.bits(),
+            fenced_by_routes: *fenced_by == FencedBy::Routes,
+            glass: glass.as_ref().map(Wire::to_wire),
+            heir: heir.map(|m| u32::from(m.0)),
+            choice: choice.as_ref().map(Wire::to_wire),
+            peak_rate: *peak_rate,
+        }
+    }
+    fn from_wire(msg: w::Database) -> Result<Self, RecordError> {
+        let w::Database {
+            stamp,
+            phase,
+            primary,
+            tried,
+            members,
+            acknowledged,
+            leaving,
+            sample,
+            sync_quorum,
+            sync_of,
+            fenced_by_routes,
+            glass,
+            heir,
+            choice,
+            peak_rate,
+        } = msg;
+        Ok(Self {
+            stamp: need("database.stamp", stamp)?,
+            phase: need("database.phase", phase)?,
+            primary: primary.map(|m| member("database.primary", m)).transpose()?,
+            tried: Members::of_bits(tried),
+            roster: Roster {
+                members: Members::of_bits(members),
+                acknowledged: Members::of_bits(acknowledged),
+                leaving: Members::of_bits(leaving),
+            },
+            sample: sample.map(Wire::from_wire).transpose()?,
+            sync: SyncMode { quorum: narrow("database.sync_quorum", sync_quorum)?, of: Members::of_bits(sync_of) },
+            fenced_by: if fenced_by_routes { FencedBy::Routes } else { FencedBy::Lease },
+            glass: glass.map(Wire::from_wire).transpose()?,
+            heir: heir.map(|m| member("database.heir", m)).transpose()?,
+            choice: choice.map(Wire::from_wire).transpose()?,
+            peak_rate,
+        })
+    }
+}
+
+impl Wire for Choice {
+    type Msg = w::Promotion;
+    fn to_wire(&self) -> w::Promotion {
+        use w::promotion::{Loss as L, Proof as P};
+        let Self { epoch, from, to, planned, proof, loss, passed_over } = self;
+        w::Promotion {
+            epoch: epoch.0,
+            from: from.map(|m| u32::from(m.0)),
+            to: u32::from(to.0),
+            planned: *planned,
+            proof: Some(match proof {
+                Proof::ConfirmedStop => P::ConfirmedStop(w::Nothing {}),
+                Proof::LeaseWaitedOut => P::LeaseWaitedOut(w::Nothing {}),
+                Proof::RoutesCut => P::RoutesCut(w::Nothing {}),
+            }),
+            loss: Some(match *loss {
+                Loss::Nothing => L::Nothing(w::Nothing {}),
+                Loss::Bounded { safe_until, span, bytes } => {
+                    L::Bounded(w::BoundedLoss { safe_until: safe_until.0, span_ms: span.0, bytes })
+                }
+                Loss::Unknown => L::Unknown(w::Nothing {}),
+            }),
+            passed_over: all(passed_over),
+        }
+    }
+    fn from_wire(msg: w::Promotion) -> Result<Self, RecordError> {
+        use w::promotion::{Loss as L, Proof as P};
+        let w::Promotion { epoch, from, to, planned, proof, loss, passed_over } = msg;
+        Ok(Self {
+            epoch: Epoch(epoch),
+            from: from.map(|m| member("promotion.from", m)).transpose()?,
+            to: member("promotion.to", to)?,
+            planned,
+            proof: match proof.ok_or_else(|| missing("promotion.proof"))? {
+                P::ConfirmedStop(w::Nothing {}) => Proof::ConfirmedStop,
+                P::LeaseWaitedOut(w::Nothing {}) => Proof::LeaseWaitedOut,
+                P::RoutesCut(w::Nothing {}) => Proof::RoutesCut,
+            },
+            loss: match loss.ok_or_else(|| missing("promotion.loss"))? {
+                L::Nothing(w::Nothing {}) => Loss::Nothing,
+                L::Bounded(w::BoundedLoss { safe_until, span_ms, bytes }) => {
+                    Loss::Bounded { safe_until: Wall(safe_until), span: Millis(span_ms), bytes }
+                }
+                L::Unknown(w::Nothing {}) => Loss::Unknown,
+            },
+            passed_over: all_back(passed_over)?,
+        })
+    }
+}
+
+impl Wire for (MemberId, Vec<Refusal>) {
+    type Msg = w::Judged;
+    fn to_wire(&self) -> w::Judged {
+        let (member, against) = self;
+        w::Judged { member: u32::from(member.0), against: all(against) }
+    }
+    fn from_wire(msg: w::Judged) -> Result<Self, RecordError> {
+        let w::Judged { member: number, against } = msg;
+        Ok((member("judged.member", number)?, all_back(against)?))
+    }
+}
+
+impl Wire for Stamp {
+    type Msg = w::Stamp;
+    fn to_wire(&self) -> w::Stamp {
+        let Self { incarnation, epoch } = self;
+        w::Stamp { incarnation: incarnation.0, epoch: epoch.0 }
+    }
+    fn from_wire(msg: w::Stamp) -> Result<Self, RecordError> {
+        let w::Stamp { incarnation, epoch } = msg;
+        Ok(Self { incarnation: Incarnation(incarnation), epoch: Epoch(epoch) })
+    }
+}
+
+impl Wire for Phase {
+    type Msg = w::database::Phase;
+    fn to_wire(&self) -> Self::Msg {
+        use w::database::Phase as P;
+        match self {
+            Self::Steady => P::Steady(w::Nothing {}),
+            Self::Fencing => P::Fencing(w::Nothing {}),
+            Self::Promoting(member) => P::Promoting(u32::from(member.0)),
+            Self::Routing => P::Routing(w::Nothing {}),
+            Self::Rebuilding => P::Rebuilding(w::Nothing {}),
+            Self::Blocked(why) => P::Blocked(why.to_wire()),
+        }
+    }
+    fn from_wire(msg: Self::Msg) -> Result<Self, RecordError> {
+        use w::database::Phase as P;
+        Ok(match msg {
+            P::Steady(w::Nothing {}) => Self::Steady,
+            P::Fencing(w::Nothing {}) => Self::Fencing,
+            P::Promoting(number) => Self::Promoting(member("database.promoting", number)?),
+            P::Routing(w::Nothing {}) => Self::Routing,
+            P::Rebuilding(w::Nothing {}) => Self::Rebuilding,
+            P::Blocked(why) => Self::Blocked(Obstacle::from_wire(why)?),
+        })
+    }
+}
+
+impl Wire for Sample {
+    type Msg = w::Sample;
+    fn to_wire(&self) -> w::Sample {
+        let Self { position: Position { timeline, lsn }, system, taken } = self;
+        w::Sample { timeline: *timeline, lsn: lsn.0, system: *system, taken: taken.0 }
+    }
+    fn from_wire(msg: w::Sample) -> Result<Self, RecordError> {
+        let w::Sample { timeline, lsn, system, taken } = msg;
+        Ok(Self { position: Position { timeline, lsn: Lsn(lsn) }, system, taken: Wall(taken) })
+    }
+}
+
+impl Wire for LossBound {
+    type Msg = w::LossBound;
+    fn to_wire(&self) -> w::LossBound {
+        use w::loss_bound::Bound as B;
+        let bound = match self {
+            Self::UpTo(bound) => B::UpToMs(bound.0),
+            Self::Whatever => B::Whatever(w::Nothing {}),
+        };
+        w::LossBound { bound: Some(bound) }
+    }
+    fn from_wire(msg: w::LossBound) -> Result<Self, RecordError> {
+        use w::loss_bound::Bound as B;
+        match msg.bound.ok_or_else(|| missing("loss_bound"))? {
+            B::UpToMs(bound) => Ok(Self::UpTo(Millis(bound))),
+            B::Whatever(w::Nothing {}) => Ok(Self::Whatever),
+        }
+    }
+}
+
+impl Wire for Obstacle {
+    type Msg = w::Obstacle;
+    fn to_wire(&self) -> w::Obstacle {
+        use w::obstacle::Kind as K;
+        let kind = match self {
+            Self::Unheard(silent) => K::Unheard(silent.bits()),
+            Self::Uncut(proxies) => K::Uncut(*proxies),
+            Self::TooFewRead { read, needed, silent } => {
+                K::TooFewRead(w::TooFewRead { read: *read, needed: *needed, silent: silent.bits() })
+            }
+            Self::NoCandidate(judged) => K::NoCandidate(w::NoCandidate { judged: all(judged) }),
+        };
+        w::Obstacle { kind: Some(kind) }
+    }
+    fn from_wire(msg: w::Obstacle) -> Result<Self, RecordError> {
+        use w::obstacle::Kind as K;
+        Ok(match msg.kind.ok_or_else(|| missing("obstacle"))? {
+            K::Unheard(silent) => Self::Unheard(Members::of_bits(silent)),
+            K::Uncut(proxies) => Self::Uncut(proxies),
+            K::TooFewRead(w::TooFewRead { read, needed, silent }) => {
+                Self::TooFewRead { read, needed, silent: Members::of_bits(silent) }
+            }
+            K::NoCandidate(w::NoCandidate { judged }) => Self::NoCandidate(all_back(judged)?),
+        })
+    }
+}
+
+impl Wire for Refusal {
+    type Msg = w::Against;
+    fn to_wire(&self) -> w::Against {
+        use w::against::Kind as K;
+        let nothing = w::Nothing {};
+        let differs = |has: u64, wants: u64| w::Differs { has, wants };
+        let kind = match self {
+            Self::Forbidden(place) => K::Forbidden(place.to_string()),
+            Self::Unwell(health) => K::Unwell(health_out(*health)),
+            Self::Unacknowledged => K::Unacknowledged(nothing),
+            Self::Silent => K::Silent(nothing),
+            Self::Promised => K::Promised(nothing),
+            Self::NoPosition => K::NoPosition(nothing),
+            Self::OtherSystem { has, wants } => K::OtherSystem(differs(*has, *wants)),
+            Self::OtherTimeline { has, wants } => K::OtherTimeline(differs(u64::from(*has), u64::from(*wants))),
+            Self::NothingRecorded => K::NothingRecorded(nothing),
+            Self::RecordedTooEarly { age, limit } => {
+                K::RecordedTooEarly(w::Exceeds { ms: age.0, limit_ms: limit.0, bytes: 0 })
+            }
+            Self::LagUnknown => K::LagUnknown(nothing),
+            Self::Lagging { lag, limit, bytes } => {
+                K::Lagging(w::Exceeds { ms: lag.0, limit_ms: limit.0, bytes: *bytes })
+            }
+            Self::Behind { of, bytes } => K::Behind(w::Behind { of: u32::from(of.0), bytes: *bytes }),
+            Self::CapacityUnknown => K::CapacityUnknown(nothing),
+            Self::TooSmall { has, needs } => K::TooSmall(differs(has.0, needs.0)),
+        };
+        w::Against { kind: Some(kind) }
+    }
+    fn from_wire(msg: w::Against) -> Result<Self, RecordError> {
+        use w::against::Kind as K;
+        let timeline = |number: u64| u32::try_from(number).map_err(|_| bad("against.other_timeline", number));
+        Ok(match msg.kind.ok_or_else(|| missing("against"))? {
+            K::Forbidden(place) => Self::Forbidden(jurisdiction("against.forbidden", &place)?),
+            K::Unwell(number) => Self::Unwell(health("against.unwell", number)?),
+            K::Unacknowledged(w::Nothing {}) => Self::Unacknowledged,
+            K::Silent(w::Nothing {}) => Self::Silent,
+            K::Promised(w::Nothing {}) => Self::Promised,
+            K::NoPosition(w::Nothing {}) => Self::NoPosition,
+            K::OtherSystem(w::Differs { has, wants }) => Self::OtherSystem { has, wants },
+            K::OtherTimeline(w::Differs { has, wants }) => {
+                Self::OtherTimeline { has: timeline(has)?, wants: timeline(wants)? }
+            }
+            K::NothingRecorded(w::Nothing {}) => Self::NothingRecorded,
+            K::RecordedTooEarly(w::Exceeds { ms, limit_ms, bytes: _ }) => {
+                Self::RecordedTooEarly { age: Millis(ms), limit: Millis(limit_ms) }
+            }
+            K::LagUnknown(w::Nothing {}) => Self::LagUnknown,
+            K::Lagging(w::Exceeds { ms, limit_ms, bytes }) => {
+                Self::Lagging { lag: Millis(ms), limit: Millis(limit_ms), bytes }
+            }
+            K::Behind(w::Behind { of, bytes }) => Self::Behind { of: member("against.behind", of)?, bytes },
+            K::CapacityUnknown(w::Nothing {}) => Self::CapacityUnknown,
+            K::TooSmall(w::Differs { has, wants }) => Self::TooSmall { has: MilliRps(has), needs: MilliRps(wants) },
+        })
+    }
+}

@@ -1,0 +1,163 @@
+//! Economics, rulings and books as records. Their messages have the domain's own fields, so one table carries them all.
+
+use crate::record::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
+use crate::record::scalars::{basis, basis_out, bps, bps_out, method, method_out, money, money_out};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use tidegate_domain::{
+    Account, Basis, Books, Bps, Budget, CarbonMethod, ClassIx, Economics, EndpointIx, Evidence, Fleet, GroupIx, Layout,
+    Left, MilliRps, Millis, PicoDollars, Pool, ProviderIx, RegionIx, Ruling, ServiceIx, Spells, Spent, Stay, Tally,
+    Tariff, Tier, Totals, Trail, Wall, Weighed, Weight, Workload,
+};
+use tidegate_proto::record as w;
+
+/// The books of weighing, as a server keeps them over a restart.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeptBooks {
+    /// Gives their indexes a meaning.
+    pub fleet: Arc<Fleet>,
+    /// The books.
+    pub books: Arc<Books>,
+}
+
+record! {
+    encode_kept_books, decode_kept_books, KeptBooks, KeptBooks, "set of books";
+}
+
+/// Structs and their fields; after `;` the messages that must be there.
+macro_rules! alike {
+    ($($name:ident { $($field:ident),* $(; $($inner:ident),*)? })*) => {$(
+        impl Wire for $name {
+            type Msg = w::$name;
+            fn to_wire(&self) -> w::$name {
+                let Self { $($field,)* $($($inner,)*)? } = self;
+                w::$name { $($field: $field.to_wire(),)* $($($inner: Some($inner.to_wire()),)*)? }
+            }
+            fn from_wire(w::$name { $($field,)* $($($inner,)*)? }: w::$name) -> Result<Self, RecordError> {
+                Ok(Self { $($field: Wire::from_wire($field)?,)* $($($inner: need(stringify!($inner), $inner)?,)*)? })
+            }
+        }
+    )*};
+}
+pub(crate) use alike;
+alike! {
+    Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets }
+    Pool { region, list_price, spot_share, spare, watts, carbon }
+    Tier { from_gb, per_gb }
+    Tariff { provider, internet, base_gb, same_area, other_area, nat_per_gb, nat_hourly, dns_per_million,
+        address_hourly, snapshot_per_gb }
+    Workload { class, per_machine, one_site, response_bytes, nat_bytes, behind_nat, dns_share, addresses, volume,
+        replication_bytes, replicas, replication_cpu, overlap, latency_price, rtt_max, rtt_mean_max }
+    Budget { service, moves, total }
+    Evidence { basis, has, needs, regret, cost, saving, horizon }
+    Ruling { class, group, goal, evidence, stay, until }
+    Weighed { rulings, cheapest, evicted }
+    Books { clock, month, spent, spells, pooled, accounts }
+    Spent { moves, running }
+    Tally { seen, chance }
+    Spells { up, age, past, changes; usual }
+    Left { region, at }
+    Trail { flaps, left }
+    Layout { weights, work, best, wanted; trail }
+    Totals { booked, paid, moving, best, floor, shadow, allowance, move_max, tick_max, forgone, carbon, moves }
+    Account { class, group, layouts, at, shadow, tracking, overflow, rebate; trail, totals }
+    KeptBooks { ; fleet, books }
+}
+
+/// A value, what stands for it in a message, and the two ways.
+macro_rules! values {
+    ($($name:ty => $msg:ty, |$v:ident| $to:expr, $from:expr;)*) => {$(
+        impl Wire for $name {
+            type Msg = $msg;
+            fn to_wire(&self) -> $msg {
+                let $v = self;
+                $to
+            }
+            fn from_wire($v: $msg) -> Result<Self, RecordError> {
+                $from
+            }
+        }
+    )*};
+}
+pub(crate) use values;
+values! {
+    bool => bool, |v| *v, Ok(v);
+    u32 => u32, |v| *v, Ok(v);
+    u64 => u64, |v| *v, Ok(v);
+    usize => u64, |v| *v as u64, Self::try_from(v).map_err(|_| bad("layout", v));
+    VecDeque<u8> => Vec<u8>, |v| v.iter().copied().collect(), Ok(v.into());
+    Millis => u64, |v| v.0, Ok(Self(v));
+    MilliRps => u64, |v| v.0, Ok(Self(v));
+    Wall => i64, |v| v.0, Ok(Self(v));
+    Bps => u32, |v| bps_out(*v), bps("share", v);
+    PicoDollars => Vec<u8>, |v| money_out(*v), money("money", &v);
+    ClassIx => u32, |v| v.0, Ok(Self(v));
+    ServiceIx => u32, |v| v.0, Ok(Self(v));
+    EndpointIx => u32, |v| v.0, Ok(Self(v));
+    GroupIx => u32, |v| v.0.into(), narrow("group", v).map(Self);
+    RegionIx => u32, |v| v.0.into(), narrow("region", v).map(Self);
+    ProviderIx => u32, |v| v.0.into(), narrow("provider", v).map(Self);
+    Basis => i32, |v| basis_out(*v), basis("evidence.basis", v);
+    CarbonMethod => i32, |v| method_out(*v), method("economics.carbon_method", v);
+    Weight => w::Weight, |v| w::Weight { region: v.region.to_wire(), share_bps: v.share.to_wire() },
+        Ok(Self { region: Wire::from_wire(v.region)?, share: Wire::from_wire(v.share_bps)? });
+}
+
+impl<T: Wire> Wire for Vec<T> {
+    type Msg = Vec<T::Msg>;
+    fn to_wire(&self) -> Self::Msg {
+        all(self)
+    }
+    fn from_wire(msg: Self::Msg) -> Result<Self, RecordError> {
+        all_back(msg)
+    }
+}
+impl<T: Wire> Wire for Option<T> {
+    type Msg = Option<T::Msg>;
+    fn to_wire(&self) -> Self::Msg {
+        self.as_ref().map(T::to_wire)
+    }
+    fn from_wire(msg: Self::Msg) -> Result<Self, RecordError> {
+        msg.map(T::from_wire).transpose()
+    }
+}
+impl<T: Wire> Wire for Arc<T> {
+    type Msg = T::Msg;
+    fn to_wire(&self) -> T::Msg {
+        T::to_wire(self)
+    }
+    fn from_wire(msg: T::Msg) -> Result<Self, RecordError> {
+        T::from_wire(msg).map(Self::new)
+    }
+}
+
+impl Wire for Stay {
+    type Msg = w::Stay;
+    fn to_wire(&self) -> w::Stay {
+        use w::stay::Kind;
+        let kind = match self {
+            Self::Best => Kind::Best(w::Nothing {}),
+            Self::Evidence => Kind::Evidence(w::Nothing {}),
+            Self::Regret(least) => Kind::Regret(least.to_wire()),
+            Self::ReturnBudget(left) => Kind::ReturnBudget(left.0),
+            Self::Residency(stood) => Kind::Residency(stood.0),
+            Self::Budget(left) => Kind::Budget(left.to_wire()),
+            Self::Stale(region) => Kind::Stale(region.to_wire()),
+            Self::Held(words) => Kind::Held(words.clone()),
+        };
+        w::Stay { kind: Some(kind) }
+    }
+    fn from_wire(w::Stay { kind }: w::Stay) -> Result<Self, RecordError> {
+        use w::stay::Kind;
+        Ok(match kind.ok_or_else(|| missing("ruling.stay"))? {
+            Kind::Best(w::Nothing {}) => Self::Best,
+            Kind::Evidence(w::Nothing {}) => Self::Evidence,
+            Kind::Regret(least) => Self::Regret(Wire::from_wire(least)?),
+            Kind::ReturnBudget(left) => Self::ReturnBudget(Millis(left)),
+            Kind::Residency(stood) => Self::Residency(Millis(stood)),
+            Kind::Budget(left) => Self::Budget(Wire::from_wire(left)?),
+            Kind::Stale(region) => Self::Stale(Wire::from_wire(region)?),
+            Kind::Held(words) => Self::Held(words),
+        })
+    }
+}

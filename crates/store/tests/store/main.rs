@@ -1,0 +1,7 @@
+//! Integration tests of the store and its record formats.
+
+mod conformance;
+mod crash;
+mod disk;
+mod process;
+mod record;

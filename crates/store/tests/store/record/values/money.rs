@@ -1,0 +1,186 @@
+//! Values with money in them. They are drawn apart, so that the bytes of a fleet without any stay what they were.
+
+use super::Draw;
+use std::sync::Arc;
+use tidegate_domain::*;
+use tidegate_store::record::KeptBooks;
+
+impl Draw {
+    fn economics(&mut self) -> Economics {
+        let methods = [CarbonMethod::AverageLifecycle, CarbonMethod::AverageDirect, CarbonMethod::Marginal];
+        let pool = Pool {
+            region: self.region(),
+            list_price: self.money(),
+            spot_share: self.bps(),
+            spare: self.bps(),
+            watts: self.u32(),
+            carbon: self.some(Draw::u64),
+        };
+        let tariff = Tariff {
+            provider: ProviderIx(self.u16()),
+            internet: vec![Tier { from_gb: self.u64(), per_gb: self.money() }],
+            base_gb: self.u64(),
+            same_area: self.money(),
+            other_area: self.money(),
+            nat_per_gb: self.money(),
+            nat_hourly: self.money(),
+            dns_per_million: self.money(),
+            address_hourly: self.money(),
+            snapshot_per_gb: self.money(),
+        };
+        let workload = Workload {
+            class: self.class(),
+            per_machine: MilliRps(self.u64()),
+            one_site: self.bit(),
+            response_bytes: self.u64(),
+            nat_bytes: self.u64(),
+            behind_nat: self.bit(),
+            dns_share: self.bps(),
+            addresses: self.u32(),
+            volume: self.u64(),
+            replication_bytes: self.u64(),
+            replicas: self.list(Draw::region),
+            replication_cpu: self.bps(),
+            overlap: self.millis(),
+            latency_price: self.money(),
+            rtt_max: self.some(Draw::millis),
+            rtt_mean_max: self.some(Draw::millis),
+        };
+        Economics {
+            tick: self.millis(),
+            hour: self.millis(),
+            carbon_price: self.money(),
+            carbon_method: methods[usize::from(self.below(3))],
+            pools: vec![pool],
+            tariffs: vec![tariff],
+            workloads: vec![workload],
+            budgets: vec![Budget {
+                service: ServiceIx(self.u32()),
+                moves: self.some(Draw::money),
+                total: self.some(Draw::money),
+            }],
+        }
+    }
+    fn shares(&mut self) -> Vec<Weight> {
+        self.list(|d| Weight { region: d.region(), share: d.bps() })
+    }
+    /// One for every reason to stay, and one that goes.
+    fn rulings(&mut self) -> Vec<Ruling> {
+        let stays = [
+            Stay::Best,
+            Stay::Evidence,
+            Stay::Regret(self.money()),
+            Stay::ReturnBudget(self.millis()),
+            Stay::Residency(self.millis()),
+            Stay::Budget(self.money()),
+            Stay::Stale(self.region()),
+            Stay::Held(self.text()),
+        ];
+        let mut bases = [Basis::Advice, Basis::Overflow, Basis::Guard, Basis::Free, Basis::Limits].into_iter();
+        let ruling = |stay| Ruling {
+            class: self.class(),
+            group: self.group(),
+            goal: self.shares(),
+            evidence: bases.next().map(|basis| Evidence {
+                basis,
+                has: self.money(),
+                needs: self.money(),
+                regret: self.money(),
+                cost: self.money(),
+                saving: self.money(),
+                horizon: self.millis(),
+            }),
+            stay,
+            until: Wall(self.i64()),
+        };
+        [None].into_iter().chain(stays.map(Some)).map(ruling).collect()
+    }
+    pub(crate) fn weighed_view(&mut self) -> View {
+        let weighed = Weighed {
+            cheapest: vec![self.region()],
+            evicted: vec![EndpointIx(self.u32())],
+            rulings: Arc::new(self.rulings()),
+        };
+        View { weighed, ..View::default() }
+    }
+    pub(crate) fn weighed_output(&mut self) -> CycleOutput {
+        let (class, group, started) = (self.class(), self.group(), self.mono());
+        let pid = Pid { error: self.u32(), integral: self.u32() };
+        let waits = vec![
+            Reason::Evicted { endpoints: self.u32(), of: self.u32() },
+            Reason::Weighed(Box::new(self.rulings().remove(0))),
+        ];
+        let mut output = CycleOutput::default();
+        output.state.ramps.push(Ramp {
+            class,
+            group,
+            kind: self.kind(),
+            started,
+            stepped: started,
+            phase: RampPhase::Held,
+            pid,
+        });
+        output.report.splits.push(SplitReport { class, group, regions: Vec::new(), waits });
+        output
+    }
+    fn tally(&mut self) -> Tally {
+        Tally { seen: self.u64(), chance: self.u64() }
+    }
+    fn trail(&mut self) -> Trail {
+        Trail { flaps: self.u32(), left: vec![Left { region: self.region(), at: self.millis() }] }
+    }
+    pub(crate) fn kept_books(&mut self) -> KeptBooks {
+        let totals = Totals {
+            booked: self.millis(),
+            paid: self.money(),
+            moving: self.money(),
+            best: self.money(),
+            floor: self.money(),
+            shadow: self.money(),
+            allowance: self.money(),
+            move_max: self.money(),
+            tick_max: self.money(),
+            forgone: self.money(),
+            carbon: self.u64(),
+            moves: self.u32(),
+        };
+        let layout = Layout {
+            weights: self.shares(),
+            work: self.money(),
+            best: self.money(),
+            trail: self.trail(),
+            wanted: self.millis(),
+        };
+        let account = Account {
+            class: self.class(),
+            group: self.some(Draw::group),
+            layouts: vec![layout],
+            at: self.byte().into(),
+            shadow: self.byte().into(),
+            tracking: self.bit(),
+            overflow: self.money(),
+            rebate: self.money(),
+            trail: self.trail(),
+            totals,
+        };
+        let spells = Spells {
+            up: self.bit(),
+            age: self.millis(),
+            usual: self.tally(),
+            past: self.list(Draw::byte).into(),
+            changes: self.list(Draw::tally),
+        };
+        let books = Books {
+            clock: self.millis(),
+            month: self.u32(),
+            spent: vec![Spent { moves: self.money(), running: self.money() }],
+            spells: vec![spells],
+            pooled: self.list(Draw::tally),
+            accounts: vec![account],
+        };
+        KeptBooks {
+            fleet: Arc::new(Fleet { economics: Some(self.economics()), ..Fleet::default() }),
+            books: Arc::new(books),
+        }
+    }
+}

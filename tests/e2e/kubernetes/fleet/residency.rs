@@ -1,0 +1,57 @@
+//! Residency binds pods as well as requests.
+
+use super::workload::{PODS, REACTION_TIME, Spec, expect_no_failure, requests};
+use super::{A, B, Fleet};
+use crate::kubernetes::fixture::{Cluster, deployment, eventually};
+use anyhow::{Context, Result, ensure};
+
+const STRAY: Spec = Spec { permitted: "DE", ..Spec::named("strays") };
+const WIDE: Spec = Spec { share_max: 50, extra: "standby: 100 %", ..Spec::named("narrowed") };
+pub(super) const SPECS: &[Spec] = &[STRAY, WIDE];
+
+pub(super) async fn stray_pods_get_an_alarm_and_no_traffic(fleet: &Fleet, clusters: [&Cluster; 2]) -> Result<()> {
+    let (workload, ns) = (fleet.workload(STRAY), clusters[B].existing(STRAY.name));
+    workload.serve(clusters).await?;
+    let load = workload.load();
+    let forbidden = workload.deploy_with(clusters[B], &[deployment("api", 2)]).await?;
+    let fix = "kubectl -n strays scale deployment api --replicas=0";
+    workload.until_problem(B, "forbidden", &["Deployment strays/api has pods in NL", fix]).await?;
+    eventually(async || {
+        let page = fleet.stand.get("/metrics").await?;
+        let alarm = |line: &str| line.starts_with("tidegate_workload_problems{") && line.contains("kind=\"forbidden\"");
+        ensure!(page.lines().any(alarm) && page.contains("\ntidegate_cluster_api_age_milliseconds{"), "{page}");
+        Ok(())
+    })
+    .await?;
+    workload.until("the stray pods are ready", |view| (view.pools[B].replicas, view.pools[B].ready) == (2, 2)).await?;
+    workload
+        .holds(REACTION_TIME, "they are left alone", |view| {
+            let pool = &view.pools[B];
+            view.served_by(A) && (pool.permitted, pool.wanted, pool.replicas) == (false, None, 2)
+        })
+        .await?;
+    ensure!(requests(&forbidden) == 0);
+    ns.kubectl("scale deployment api --replicas=0").await?;
+    workload.until_no_problem().await?;
+    expect_no_failure(load).await
+}
+
+/// Half of the traffic is in each cluster, and each has standby pods for the other's.
+pub(super) async fn narrowing_empties_the_cluster(fleet: &Fleet, clusters: [&Cluster; 2]) -> Result<()> {
+    let workload = fleet.workload(WIDE);
+    workload.deploy(clusters[A]).await?;
+    let narrowed = workload.deploy(clusters[B]).await?;
+    workload.until("both serve", |view| view.shares[B] > 0 && view.has(A, PODS) && view.has(B, PODS)).await?;
+    fleet.until_acknowledged().await?;
+    let load = workload.load();
+    eventually(async || (requests(&narrowed) > 0).then_some(()).context("b gets no request")).await?;
+
+    Spec { permitted: "DE", share_max: 100, ..WIDE }.write(&fleet.stand.file("fleet"), fleet.stand.at.listener)?;
+    fleet.tidegate("config reload --accept-gap --reason test").await?;
+    workload.until("b is forbidden", |view| !view.pools[B].permitted && view.shares[B] == 0).await?;
+    workload.until_moved_to(A).await?;
+    let received = requests(&narrowed);
+    ensure!(workload.successes_of_50().await? == 50 && requests(&narrowed) == received);
+    workload.until_no_problem().await?;
+    expect_no_failure(load).await
+}

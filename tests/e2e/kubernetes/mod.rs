@@ -1,0 +1,83 @@
+//! Tests against two real control planes with fake nodes, the shipped RBAC and the shipped admission policy.
+//!
+//! The cases in `fleet` run all of Tidegate. The others run `cluster-agent` against fake servers. A control plane is
+//! expensive, so all cases share the two: each has its own namespace, and they run concurrently.
+//! `TIDEGATE_CASES=text,text` runs only the cases, and groups of cases, whose names contain one of the texts.
+
+/// Runs the cases concurrently, and reports every failure.
+macro_rules! concurrently {
+    ($($($path:ident)::+ ($($arg:expr),*)),+ $(,)?) => {
+        crate::kubernetes::run([$((stringify!($($path)::+), futures::FutureExt::boxed_local($($path)::+($($arg),*)))),+]).await
+    };
+}
+
+mod discovery;
+mod fake_server;
+mod faults;
+mod fixture;
+mod fleet;
+mod policy;
+mod problems;
+mod scaling;
+
+use anyhow::{Result, ensure};
+use fixture::Cluster;
+use futures::future::{LocalBoxFuture, join_all};
+use std::time::{Duration, Instant};
+
+async fn run<const N: usize>(cases: [(&str, LocalBoxFuture<'_, Result<()>>); N]) -> Result<()> {
+    let filter = std::env::var("TIDEGATE_CASES").unwrap_or_default();
+    let chosen = cases.into_iter().filter(|(name, _)| filter.split(',').any(|text| name.contains(text)));
+    let results = join_all(chosen.map(async |(name, case)| {
+        let (started, result) = (Instant::now(), case.await);
+        let outcome = result.as_ref().map_or_else(|error| format!("FAILED: {error:#}"), |()| "ok".to_owned());
+        eprintln!("{name} ({:.0?}): {outcome}", started.elapsed());
+        result.err().map(|_| name)
+    }));
+    let failed: Vec<&str> = results.await.into_iter().flatten().collect();
+    ensure!(failed.is_empty(), "{failed:?}");
+    Ok(())
+}
+
+async fn agent_alone(a: &Cluster, b: &Cluster) -> Result<()> {
+    concurrently!(
+        discovery::pod_addresses_reach_every_server_over_mtls(a),
+        discovery::gateway_addresses_follow_the_service(b),
+        discovery::worker_reports_budgets_and_volume_claims(a),
+        problems::missing_objects_are_named(b),
+        problems::missing_permissions_are_named(a),
+        problems::pods_that_cannot_start_are_explained(b),
+        policy::agent_account_is_fenced_and_limited_to_replicas(a),
+        scaling::only_the_newest_leader_is_obeyed(b),
+        scaling::fight_with_gitops_is_stopped(a),
+        scaling::hpa_gets_a_floor(b),
+        scaling::keda_gets_a_floor_or_a_pause(a),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn workloads_move_and_survive_faults() -> Result<()> {
+    let Some((mut a, b)) = Cluster::start_two().await? else { return Ok(()) };
+    let shared = concurrently!(
+        fleet::services_on_one_fleet([&a, &b]),
+        fleet::kills::move_survives_kills_at_each_step([&a, &b]),
+        fleet::moves::envoy_follows_pods_through_churn_and_a_move([&a, &b]),
+        fleet::outages::outage_sheds_by_priority([&a, &b]),
+        fleet::outages::restarted_server_keeps_the_addresses_of_an_absent_agent([&a, &b]),
+    );
+    let agent = concurrently!(agent_alone(&a, &b));
+    // These disturb a whole cluster.
+    let last = concurrently!(
+        fleet::outages::api_outage_changes_nothing(&mut a, &b, Duration::from_secs(20)),
+        faults::missing_cluster_role_hides_only_headroom(&b),
+        faults::hundred_thousand_endpoints_fit_in_memory(&b),
+    );
+    shared.and(agent).and(last)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes three minutes; the default test has the same case with an outage of 20 s"]
+async fn api_outage_of_two_minutes_changes_nothing() -> Result<()> {
+    let Some((mut a, b)) = Cluster::start_two().await? else { return Ok(()) };
+    fleet::outages::api_outage_changes_nothing(&mut a, &b, Duration::from_mins(2)).await
+}

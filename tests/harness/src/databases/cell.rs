@@ -1,0 +1,206 @@
+//! One replicated database with all that it needs: members, etcd, servers, and the fleet around it.
+
+use super::fleet::{self, EUROPE, Fleet, Region};
+use super::load::{Load, SCHEMA, app};
+use super::postgres::{alone, bin, give, init};
+use super::proxy::Routes;
+use super::{DATABASE, Ground, Member, PATIENCE, Server, output, until};
+use crate::etcd::Etcd;
+use crate::network::on_path;
+use crate::programs::{self, Secrets};
+use crate::server_api;
+use anyhow::{Context, Result, ensure};
+use futures::future::select_ok;
+use std::sync::Arc;
+use tidegate_api::DatabaseLine;
+use tokio::process::Command;
+use tokio_postgres::Client;
+
+const PREFIX: &str = "/tidegate";
+
+/// What a cell consists of. By default: three members in Europe, synchronous, one member of etcd and one server.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    /// A member in each, three at most. The first begins as the primary.
+    pub regions: Vec<Region>,
+    /// Standbys that hold a write before it is acknowledged; 0: asynchronous.
+    pub writes_wait_for: u8,
+    /// The database's `lagMax`.
+    pub lag_max: Option<&'static str>,
+    /// Members of etcd, three at most.
+    pub store_members: usize,
+    /// Servers.
+    pub servers: usize,
+    /// The TCP routes that the database's file declares.
+    pub routes: Option<Routes>,
+}
+
+impl Default for Plan {
+    fn default() -> Self {
+        Self { regions: EUROPE.to_vec(), writes_wait_for: 1, lag_max: None, store_members: 1, servers: 1, routes: None }
+    }
+}
+
+/// The database `payroll`, with a role `app` and a table `written`. Everything ends when it is dropped.
+///
+/// ```no_run
+/// # use tidegate_harness::databases::{Cell, Ground, Plan};
+/// # async fn story() -> anyhow::Result<()> {
+/// let cell = Cell::start(Ground::on_loopback()?, &Plan::default()).await?;
+/// let load = cell.load();
+/// cell.tidegate(&["switchover", "payroll", "--to", "pg-b", "--reason", "practice"]).await?;
+/// assert_eq!(cell.steady().await?, 1);
+/// assert!(load.lost(&cell.writer().await?).await?.is_empty());
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct Cell {
+    /// `pg-a`, `pg-b` and `pg-c`.
+    pub members: Vec<Member>,
+    /// One of them drives.
+    pub servers: Vec<Server>,
+    /// The etcd that all share. Each agent asks the member of its own number first.
+    pub store: Etcd,
+    /// Endpoints and probers.
+    pub fleet: Fleet,
+    pub(super) api: server_api::Server,
+    secrets: Secrets,
+    /// Where it all runs.
+    pub ground: Arc<Ground>,
+}
+
+impl Cell {
+    /// Whether PostgreSQL and etcd are installed.
+    #[must_use]
+    pub fn is_possible() -> bool {
+        bin().is_some() && on_path("etcd").is_some()
+    }
+
+    /// Makes the database, starts everything, and waits until it is [steady](Self::steady).
+    ///
+    /// # Errors
+    /// With the parts' last words, when one does not come up.
+    pub async fn start(ground: Arc<Ground>, plan: &Plan) -> Result<Self> {
+        let mut cell = Self::undriven(ground, plan, "payroll/eu").await?;
+        cell.fleet = Fleet::start(&cell.ground, &cell.servers, &cell.secrets)?;
+        cell.servers.iter_mut().try_for_each(Server::start)?;
+        cell.steady().await.with_context(|| cell.words())?;
+        Ok(cell)
+    }
+
+    /// The members and their etcd alone, with data of `class`: no server is started, and no fleet.
+    pub(crate) async fn undriven(ground: Arc<Ground>, plan: &Plan, class: &str) -> Result<Self> {
+        let store = ground.etcd(plan.store_members).await?;
+        let place = |i: usize| store.place_beside(i % plan.store_members, PREFIX);
+        let secrets = programs::secrets(&ground.paths)?;
+        output(Command::new(ground.program("tidegate")?).args(["pki", "init", "--dir"]).arg(ground.folder())).await?;
+        give(&ground.paths.file("ca.pem"))?;
+        let (mut members, mut servers) = (Vec::new(), Vec::new());
+        for (i, region) in plan.regions.iter().enumerate() {
+            members.push(Member::new(&ground, i, *region, place(i)).await?);
+        }
+        for i in 0..plan.servers {
+            servers.push(Server::new(&ground, i, place(i), secrets.clone()).await?);
+        }
+        fleet::write_database(&ground, &members, plan, class)?;
+        let first = members.first().context("a database needs a member")?;
+        init(&first.data()).await?;
+        alone(&first.data(), &format!("create role tidegate_standby superuser replication login; {SCHEMA}")).await?;
+        // Unix time, which the evidence is read by.
+        alone(&first.data(), "alter system set log_line_prefix = '%n '").await?;
+        first.found().await?;
+        members.iter_mut().try_for_each(Member::start)?;
+        let api = server_api::Server::new(&servers.iter().map(|s| s.api).collect::<Vec<_>>(), &secrets.token)?;
+        Ok(Self { members, servers, store, fleet: Fleet::none(&ground)?, api, secrets, ground })
+    }
+
+    /// With these the server of another fleet takes the place of the first one here.
+    pub(crate) fn driving_flags(&self) -> Vec<String> {
+        let own = vec![
+            format!("--store={}", self.servers[0].store),
+            format!("--cost-dir={}", self.ground.paths.file("cost").display()),
+        ];
+        [own, self.servers[0].driving_flags()].concat()
+    }
+
+    /// That server is asked from now on. Waits until the database is steady.
+    pub(crate) async fn driven_by(&mut self, api: server_api::Server) -> Result<()> {
+        self.api = api;
+        self.steady().await.map(drop).with_context(|| self.words())
+    }
+
+    /// Runs `tidegate` with an admin's token, and gives its standard output.
+    ///
+    /// # Errors
+    /// With its exit status and all that it printed, when it fails.
+    pub async fn tidegate(&self, args: &[&str]) -> Result<String> {
+        let apis: Vec<String> = self.servers.iter().map(|server| format!("http://{}", server.api)).collect();
+        let mut command = Command::new(self.ground.program("tidegate")?);
+        command.env("TIDEGATE_SERVER", apis.join(",")).env("TIDEGATE_TOKEN_FILE", &self.secrets.token_file);
+        output(command.args(args).arg("--insecure-plaintext")).await
+    }
+
+    /// The number of the server that drives, and what it says of the database.
+    ///
+    /// # Errors
+    /// When none drives.
+    pub async fn driver(&self) -> Result<(usize, DatabaseLine)> {
+        let ask = |i| Box::pin(async move { anyhow::Ok((i, self.api.at(i).database(DATABASE).await?)) });
+        Ok(select_ok((0..self.servers.len()).map(ask)).await?.0)
+    }
+
+    /// The database as `GET /v1/databases` has it, once `holds` is true of it.
+    ///
+    /// # Errors
+    /// Names `what` and how the database is, when that does not come in time.
+    pub async fn wait_for(&self, what: &str, holds: impl Fn(&DatabaseLine) -> bool) -> Result<DatabaseLine> {
+        until(what, PATIENCE, || async {
+            let (_, line) = self.driver().await?;
+            ensure!(holds(&line), "{line:?}");
+            Ok(line)
+        })
+        .await
+    }
+
+    /// Waits until a primary takes writes, and all others stream from it and could follow it. Gives the primary's number.
+    ///
+    /// # Errors
+    /// Says how the database is, when that does not come in time.
+    pub async fn steady(&self) -> Result<usize> {
+        until("the database is steady", PATIENCE, || async {
+            let (_, line) = self.driver().await?;
+            let ready = line.outlook.iter().all(|against| against.runbook == "blocked-forbidden");
+            let well = line.members.iter().all(|m| m.counted && m.health == "healthy" && m.position.is_some());
+            ensure!(line.phase == "steady" && line.trouble.is_none() && ready && well, "{line:?}");
+            let primary = self.members.iter().position(|m| Some(&m.name) == line.primary.as_ref());
+            let primary = primary.context("no primary")?;
+            let streaming = "select 1 from pg_stat_replication where state = 'streaming'";
+            let standbys = self.members[primary].superuser().await?.query(streaming, &[]).await?.len();
+            ensure!(standbys + 1 == self.members.len(), "{standbys} standbys stream: {line:?}");
+            app(self.members[primary].writer).await?;
+            Ok(primary)
+        })
+        .await
+    }
+
+    /// A session of `app` at the writers' door of whoever is primary.
+    ///
+    /// # Errors
+    /// When no member lets writers in.
+    pub async fn writer(&self) -> Result<Client> {
+        Ok(select_ok(self.members.iter().map(|member| Box::pin(app(member.writer)))).await?.0)
+    }
+
+    /// Begins to write at every member's door.
+    #[must_use]
+    pub fn load(&self) -> Load {
+        Load::start(self.members.iter().map(|member| member.writer))
+    }
+
+    /// The end of each part's log, for whoever asks why.
+    #[must_use]
+    pub fn words(&self) -> String {
+        let members = self.members.iter().flat_map(|m| ["guard", "agent"].map(|part| format!("{} {part}", m.name)));
+        members.chain(self.servers.iter().map(|s| s.name.clone())).map(|name| self.ground.last_words(&name)).collect()
+    }
+}

@@ -1,0 +1,90 @@
+//! Kubernetes for tests, demos and benchmarks: real control planes, with fake or real nodes.
+//!
+//! ```no_run
+//! use tidegate_harness::kubernetes::{ControlPlane, FakeNodes, NodeOptions, Rates, workload_manifest};
+//! # async fn example(dir: &std::path::Path) -> anyhow::Result<()> {
+//! let cluster = ControlPlane::start(dir, Rates::Default).await?;
+//! let _nodes = FakeNodes::start(&cluster, NodeOptions::default()).await?;
+//! cluster.apply(&workload_manifest("payroll", "api", 8080)).await?;
+//! cluster.kubectl(&["scale", "-n", "payroll", "deployment/api", "--replicas=3"]).await?;
+//! # Ok(()) }
+//! ```
+
+mod cluster;
+mod control_plane;
+mod fake_gateway;
+mod fake_nodes;
+pub(crate) mod real_node;
+
+pub(crate) use cluster::Cluster;
+pub(crate) use control_plane::Host;
+pub use control_plane::{ControlPlane, Rates};
+pub use fake_gateway::FakeGateway;
+pub(crate) use fake_gateway::{ServiceRef, open_backend_spec};
+pub use fake_nodes::{FakeNodes, NodeOptions};
+
+use anyhow::{Context, Result};
+use std::path::{Path, PathBuf};
+
+/// The directory that `cargo xtask setup` installs into.
+pub(crate) fn tools() -> PathBuf {
+    let harness = Path::new(env!("CARGO_MANIFEST_DIR"));
+    harness.ancestors().nth(2).unwrap_or(harness).join("target/tools")
+}
+
+/// Finds a Kubernetes program: the pinned one, or else one on PATH.
+pub(crate) fn program(name: &str) -> Result<PathBuf> {
+    let pinned = Some(tools().join("kubernetes/bin").join(name)).filter(|path| path.is_file());
+    pinned.or_else(|| crate::network::on_path(name)).with_context(|| format!("no `{name}`: run `cargo xtask setup`"))
+}
+
+/// Whether a control plane can be started. A test returns early if not.
+///
+/// # Panics
+/// If it cannot, and `TIDEGATE_REAL_PARTS=required` forbids skipping.
+#[must_use]
+pub fn is_installed() -> bool {
+    let found = program("kube-apiserver").and_then(|_| program("etcd"));
+    if let Err(error) = &found {
+        assert!(!crate::real_parts_required(), "{error}");
+        eprintln!("skipped: {error}");
+    }
+    found.is_ok()
+}
+
+/// A Namespace, a Deployment with no replicas, and a LoadBalancer Service of the same name with the port `http`.
+#[must_use]
+pub fn workload_manifest(namespace: &str, name: &str, port: u16) -> String {
+    format!(
+        "\
+apiVersion: v1
+kind: Namespace
+metadata: {{ name: {namespace} }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{ name: {name}, namespace: {namespace} }}
+spec:
+  replicas: 0
+  selector: {{ matchLabels: {{ app: {name} }} }}
+  template:
+    metadata: {{ labels: {{ app: {name} }} }}
+    spec:
+      automountServiceAccountToken: false
+      containers:
+        - name: app
+          image: registry.invalid/{name}:1
+          resources: {{ requests: {{ cpu: 100m, memory: 64Mi }} }}
+          lifecycle: {{ preStop: {{ sleep: {{ seconds: 5 }} }} }}
+---
+apiVersion: v1
+kind: Service
+metadata: {{ name: {name}, namespace: {namespace} }}
+spec:
+  type: LoadBalancer
+  allocateLoadBalancerNodePorts: false
+  selector: {{ app: {name} }}
+  ports: [{{ name: http, port: {port} }}]
+"
+    )
+}

@@ -1,0 +1,97 @@
+//! A cluster of a scenario or benchmark: a control plane with nodes, and the agent's shipped permissions.
+
+use super::real_node::RealNode;
+use super::{ControlPlane, FakeNodes, NodeOptions, ServiceRef, program};
+use anyhow::Result;
+use k8s_openapi::api::apps::v1::Deployment;
+use kube::Api;
+use kube::api::{ListParams, Patch, PatchParams};
+use serde_json::json;
+use std::collections::HashSet;
+use std::path::PathBuf;
+
+const NAMESPACE: &str = "payroll";
+const AGENT_MANIFESTS: [&str; 3] = [
+    include_str!("../../../../deploy/kubernetes/rbac.yaml"),
+    include_str!("../../../../deploy/kubernetes/admission-policy.yaml"),
+    include_str!("../../../../deploy/kubernetes/flow-schema.yaml"),
+];
+const WORKLOAD_ROLE: &str = include_str!("../../../../deploy/kubernetes/workload-role.yaml");
+
+/// A running cluster. Dropping it kills it.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    /// Its name in the fleet.
+    pub name: String,
+    pub region: String,
+    /// Has only the permissions that `deploy/kubernetes` grants.
+    pub agent_kubeconfig: PathBuf,
+    // The nodes end before the control plane, which holds their network.
+    fake_nodes: Option<FakeNodes>,
+    real_node: Option<RealNode>,
+    pub control_plane: ControlPlane,
+}
+
+impl Cluster {
+    /// The namespace of every workload in scenarios and benchmarks.
+    pub(crate) const NAMESPACE: &str = NAMESPACE;
+
+    /// Creates `manifests`, which must include [`Self::NAMESPACE`], and the agent's service account and admission policy.
+    pub(crate) async fn new(name: &str, region: &str, control_plane: ControlPlane, manifests: &str) -> Result<Self> {
+        // Created and not applied: an applied `replicas: 0` would rightly draw the agent's warning about GitOps.
+        let mut seen = HashSet::new();
+        let distinct: Vec<&str> = manifests.split("---\n").filter(|document| seen.insert(*document)).collect();
+        control_plane.kubectl_with_input(&["create", "-f", "-"], &distinct.join("---\n")).await?;
+        control_plane.apply(&AGENT_MANIFESTS.join("---\n")).await?;
+        control_plane
+            .kubectl_with_input(&["apply", "--server-side", "-n", NAMESPACE, "-f", "-"], WORKLOAD_ROLE)
+            .await?;
+        let agent_kubeconfig = control_plane.service_account_kubeconfig("tidegate", "cluster-agent").await?;
+        let (name, region) = (name.to_owned(), region.to_owned());
+        Ok(Self { name, region, agent_kubeconfig, fake_nodes: None, real_node: None, control_plane })
+    }
+
+    pub(crate) async fn add_fake_nodes(&mut self, options: NodeOptions) -> Result<()> {
+        self.fake_nodes = Some(FakeNodes::start(&self.control_plane, options).await?);
+        Ok(())
+    }
+
+    pub(crate) async fn add_real_node(&mut self, pod_addresses: std::ops::RangeInclusive<u8>) -> Result<()> {
+        self.real_node = Some(RealNode::start(&self.control_plane, pod_addresses).await?);
+        Ok(())
+    }
+
+    pub(crate) fn api<K>(&self) -> Api<K>
+    where
+        K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
+    {
+        Api::namespaced(self.control_plane.client(), NAMESPACE)
+    }
+
+    pub(crate) fn service(&self, name: &str) -> ServiceRef {
+        ServiceRef { kubeconfig: self.control_plane.kubeconfig(), namespace: NAMESPACE.into(), name: name.into() }
+    }
+
+    /// Sets the replicas as `kubectl scale` does.
+    pub(crate) async fn scale(&self, deployment: &str, replicas: u32) -> Result<()> {
+        let patch = Patch::Merge(json!({ "spec": { "replicas": replicas } }));
+        self.api::<Deployment>().patch_scale(deployment, &PatchParams::default(), &patch).await?;
+        Ok(())
+    }
+
+    /// The sums of `spec.replicas` and of ready replicas over all Deployments.
+    pub(crate) async fn replicas(&self) -> Result<(u32, u32)> {
+        let all = self.api::<Deployment>().list(&ListParams::default()).await?;
+        let wanted: i32 = all.iter().filter_map(|d| d.spec.as_ref()?.replicas).sum();
+        let ready: i32 = all.iter().filter_map(|d| d.status.as_ref()?.ready_replicas).sum();
+        Ok((wanted.try_into()?, ready.try_into()?))
+    }
+
+    /// The command line that runs kubectl with `args` on this cluster.
+    pub(crate) fn kubectl_command(&self, args: &str) -> String {
+        let kubectl = program("kubectl").unwrap_or_else(|_| "kubectl".into());
+        let here = std::env::current_dir().unwrap_or_default();
+        let kubectl = kubectl.strip_prefix(here).unwrap_or(&kubectl).display();
+        format!("{kubectl} --kubeconfig {} -n {NAMESPACE} {args}", self.control_plane.kubeconfig().display())
+    }
+}

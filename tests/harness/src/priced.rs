@@ -1,0 +1,263 @@
+//! The stories of money, each on a cast of its own: the priced example, and a fake of the providers' feeds that the server polls.
+//!
+//! Owns their plots and what they stand on. They play on loopback, where alone a feed's key may travel in plain text.
+
+use crate::cast::{Cast, Options};
+use crate::databases::{Cell, Ground, Load, Plan, Region};
+use crate::fleet_dir::{self, Shipped};
+use crate::play::Player;
+use crate::pod_scenarios::payroll::{self, PAYROLL_KUBERNETES};
+use crate::stories::{Step, Story};
+use crate::timeline::{Icon, Timeline};
+use crate::topology::ControlPlane;
+use anyhow::{Context, Result, ensure};
+use std::path::Path;
+use std::time::Duration;
+use tidegate_domain::{CarbonMethod, Endpoint, Fleet, MilliRps, Millis, Name, PicoDollars, RegionName, Signal};
+use tidegate_feeds::{Kind, fake::FakeFeeds};
+
+pub(crate) const SPIKE: &str = "price-spike";
+pub(crate) const STORM: &str = "eviction-storm";
+pub(crate) const PAYROLL: &str = "payroll";
+/// Each is also the folder of its raw files, under the run's.
+pub(crate) const NAMES: [&str; 4] = [SPIKE, STORM, PAYROLL, PAYROLL_KUBERNETES];
+
+/// The class that is followed on screen, and the pool that carries most of it at first.
+pub(crate) const CLASS: &str = "payroll/eu";
+pub(crate) const POOL: &str = "azure/westeurope";
+pub(crate) const BELGIUM: &str = "gcp/europe-west1";
+/// Of the database; the first holds its primary, and dies.
+pub(crate) const AMERICA: [&str; 3] = ["aws/us-east-1", "gcp/us-east4", "azure/eastus"];
+/// Requests per second and proxy. What a move saves, and when a pool is full, is laid out for it.
+const RATE: u64 = 100;
+/// Cents of a spot machine's hour. Made up.
+const SPOT: [(&str, u64); 8] = [
+    ("aws/ap-southeast-1", 17),
+    ("aws/eu-central-1", 15),
+    ("aws/us-east-1", 12),
+    ("azure/eastus", 16),
+    (POOL, 12),
+    ("gcp/asia-southeast1", 19),
+    ("gcp/europe-west4", 17),
+    ("gcp/us-east4", 14),
+];
+
+/// What only these stories do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// Every pool has fresh figures.
+    Priced,
+    /// Azure's spot prices are so many times the usual.
+    Azure(u64),
+    /// [`CLASS`] has left [`POOL`].
+    Left,
+    /// What `tidegate` prints for these words.
+    Show(&'static str),
+    /// Machines of [`POOL`] get notice at these seconds, and are killed when it is over.
+    Storm(&'static [u64]),
+    /// Everything in the first region of [`AMERICA`] is killed, and traffic leaves it.
+    RegionDies,
+    /// Another member of the database takes writes.
+    Promoted,
+    /// The decision that answered the outage is explained and replayed.
+    Explained,
+}
+
+/// What stands beside the cast.
+#[derive(Debug)]
+pub(crate) struct Props {
+    pub feeds: FakeFeeds,
+    pub database: Option<(Load, Cell)>,
+    /// The decision that answered the outage.
+    pub decision: u64,
+}
+
+fn story(name: &'static str) -> Story {
+    use Step::{Act, After, Before, Money};
+    let watch = |seconds| Step::Watch(Duration::from_secs(seconds));
+    let (headline, steps) = match name {
+        SPIKE => (
+            "Azure's spot price triples: nothing forbidden, nothing hasty, then one move that pays",
+            vec![
+                Money(Turn::Show("cost feeds")),
+                Act("first a spike of ten minutes"),
+                Money(Turn::Azure(3)),
+                watch(10),
+                Money(Turn::Azure(1)),
+                watch(8),
+                Step::SharesSame,
+                Money(Turn::Azure(3)),
+                watch(5),
+                Money(Turn::Show("cost explain payroll/eu")),
+                Money(Turn::Left),
+                After,
+                watch(5),
+                Money(Turn::Azure(1)),
+                watch(15),
+                Money(Turn::Show("cost report")),
+            ],
+        ),
+        STORM => (
+            "Azure takes 6 of a pool's 10 spot machines away, each with 30 s of notice: nobody notices",
+            vec![
+                watch(3),
+                Act("the storm begins"),
+                Money(Turn::Storm(&[0, 0, 10, 20, 20, 20])),
+                watch(12),
+                After,
+                Money(Turn::Show("audit")),
+            ],
+        ),
+        PAYROLL_KUBERNETES => (payroll::HEADLINE, payroll::steps()),
+        _ => (
+            "us-east-1 dies with the database's primary, while Azure's price spikes and Belgium costs $0 and 0 g",
+            vec![
+                Money(Turn::Show("plan --price azure=3x --lose aws/us-east-1")),
+                Money(Turn::Azure(3)),
+                watch(3),
+                Money(Turn::RegionDies),
+                Money(Turn::Promoted),
+                Money(Turn::Explained),
+                Money(Turn::Show("cost explain payroll/eu")),
+                Money(Turn::Left),
+                watch(8),
+                After,
+                Money(Turn::Show("cost report")),
+            ],
+        ),
+    };
+    Story { name, headline, short: false, steps: [vec![Money(Turn::Priced), Before, watch(3)], steps].concat() }
+}
+
+/// Plays one of [`NAMES`], and leaves its cast standing.
+pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a Timeline) -> Result<Player<'a>> {
+    timeline.title("Tidegate", "real proxies, real load; the providers' feeds are fakes, and their prices made up");
+    let (feeds, runs) = (FakeFeeds::start().await?, usual.runs.join(name));
+    let mut shipped = fleet(name)?;
+    shipped.server_flags.push(format!("--signals={}", stock(&feeds, &shipped.fleet, &runs.join("feeds"))?));
+    let mut cell = None;
+    if has_database(name) {
+        ensure!(Cell::is_possible(), "`{name}` takes PostgreSQL and etcd: run `cargo xtask setup`");
+        let (regions, class) = match name {
+            PAYROLL => (AMERICA.map(|name| Region { name, jurisdiction: "US" }), "payroll/us-ca"),
+            _ => (payroll::DATABASE_REGIONS, "payroll/us"),
+        };
+        let plan = Plan { regions: regions.to_vec(), ..Plan::default() };
+        let made = cell.insert(Cell::undriven(Ground::on_loopback()?, &plan, class).await?);
+        shipped.server_flags.extend(made.driving_flags());
+        timeline.say(Icon::Note, "Belgium's $0 and 0 g are declared: from a feed, they would be refused as absurd");
+    }
+    if name != STORM {
+        timeline.say(
+            Icon::Note,
+            "ONE MINUTE STANDS FOR ONE HOUR: a second here is a minute of prices, and minimum residency is 30 s",
+        );
+    }
+    let servers = ControlPlane::Alone;
+    let rate = if name == PAYROLL_KUBERNETES { payroll::RATE } else { RATE };
+    let options = Options { runs, servers, loopback: true, anchor: false, links: None, rate, ..usual.clone() };
+    let mut cast = Cast::prepare(options, shipped.clone(), timeline)?;
+    let clusters =
+        if name == PAYROLL_KUBERNETES { payroll::start_clusters(&mut cast, timeline).await? } else { vec![] };
+    cast.start_all(&shipped, timeline).await?;
+    if name == STORM {
+        cast.start_watchers(POOL, |machine| feeds.notices_url(Kind::AzureNotices, machine)).await?;
+        timeline.say(
+            Icon::Note,
+            "time is real; the watcher of notices runs for each machine of the pool, with a token of its own",
+        );
+    }
+    if let Some(cell) = &mut cell {
+        cell.driven_by(cast.server.clone()).await?;
+        timeline.say(Icon::Seen, &format!("a PostgreSQL primary takes writes in {}, with two standbys", AMERICA[0]));
+    }
+    cast.write_facts(&[name])?;
+    let mut player = Player::new(cast, timeline).await?;
+    player.props = Some(Props { feeds, database: cell.map(|cell| (cell.load(), cell)), decision: 0 });
+    player.clusters = clusters;
+    player.play_priced(&story(name)).await;
+    player.replay_all().await;
+    Ok(player)
+}
+
+/// Whether us-east-1 dies in this scenario, with the primary of a database.
+pub(crate) fn has_database(name: &str) -> bool {
+    [PAYROLL, PAYROLL_KUBERNETES].contains(&name)
+}
+
+/// The priced example, begun where it is cheapest. But for [`PAYROLL`], only [`CLASS`] is weighed.
+fn fleet(name: &str) -> Result<Shipped> {
+    let (mut shipped, prices) = match name {
+        PAYROLL_KUBERNETES => (payroll::fleet()?, payroll::PRICES),
+        _ => (fleet_dir::example()?, tidegate_config::EXAMPLE_PRICES),
+    };
+    let kept = |document: &&str| has_database(name) || !document.contains("kind: Workload") || document.contains(CLASS);
+    let mut prices = prices.split_inclusive("---\n").filter(kept).collect::<String>();
+    let mut edit = |from: &str, to: &str| {
+        ensure!(prices.contains(from), "the priced example has no `{from}` any more");
+        prices = prices.replacen(from, to, 1);
+        Ok(())
+    };
+    edit("  carbonPrice", if name == STORM { "  tick: 1s\n  carbonPrice" } else { "  hour: 1min\n  carbonPrice" })?;
+    if has_database(name) {
+        edit("listPrice: $0.10", "listPrice: $0")?;
+        edit("110 g/kWh", "0 g/kWh")?;
+    }
+    let fleet = &mut shipped.fleet;
+    let pool = fleet.region(&RegionName::new(POOL)?).context("the example has no such pool")?;
+    fleet.regions[pool.at()].cost_per_million = PicoDollars::DOLLAR.part(25, 100);
+    if name == STORM {
+        fleet.regions[pool.at()].capacity = MilliRps(180_000);
+        let like = fleet.endpoints.iter().find(|e| e.region == pool).context("the pool is empty")?.clone();
+        fleet.endpoints.retain(|e| e.region != pool);
+        for n in 0..10 {
+            fleet.endpoints.push(Endpoint {
+                name: Name::new(&format!("spot-{n}"))?,
+                port: like.port + n,
+                ..like.clone()
+            });
+        }
+        shipped.machines = Some(POOL);
+    } else {
+        (fleet.rules.min_residency, fleet.rules.settle) = (Millis(30_000), Millis(5_000));
+    }
+    shipped.with_file("prices.yaml", prices)
+}
+
+/// Gives the fake its figures, and the server's file that points to it.
+fn stock(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
+    for pool in fleet.economics.iter().flat_map(|economics| &economics.pools) {
+        let region = fleet.regions[pool.region.at()].name.to_string();
+        feeds.set(&region, Signal::OnDemand(pool.list_price));
+        feeds.set(&region, Signal::Carbon(pool.carbon.unwrap_or(0), CarbonMethod::AverageLifecycle));
+    }
+    set_spot(feeds, "", 1);
+    let serves = |name: &&str| fleet.regions.iter().any(|r| !r.vantage_only && r.name.to_string() == *name);
+    let serving = || SPOT.iter().map(|spot| spot.0).filter(serves);
+    let of = |provider| serving().filter(|region| region.starts_with(provider)).collect::<Vec<_>>();
+    let [aws, azure, gcp] = ["aws", "azure", "gcp"].map(of);
+    let all = [
+        (Kind::AwsSpot, &aws[..]),
+        (Kind::AzurePrices, &azure),
+        (Kind::GcpPrices, &gcp),
+        (Kind::ElectricityMaps, &azure),
+    ];
+    std::fs::create_dir_all(dir)?;
+    Ok(feeds.write_settings(dir, &all, Millis(1_000), Millis(30_000))?.display().to_string())
+}
+
+/// Spot prices of `provider` become `times` the usual.
+pub(crate) fn set_spot(feeds: &FakeFeeds, provider: &str, times: u64) {
+    for (region, cents) in SPOT.into_iter().filter(|spot| spot.0.starts_with(provider)) {
+        feeds.set(region, Signal::Spot(PicoDollars::DOLLAR.part(cents * times, 100)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_shipped_example_can_be_made_into_the_fleet_of_each_story() {
+        let weighed = |name| super::fleet(name).unwrap().fleet.economics.unwrap().workloads.len();
+        assert_eq!(super::NAMES.map(weighed), [1, 1, 5, 3]);
+    }
+}

@@ -1,1 +1,0 @@
-//! Nothing to depend on: the tests stand in `main.rs`.

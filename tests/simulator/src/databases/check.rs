@@ -1,0 +1,276 @@
+//! What may never happen, judged by what the world knows: true time, every gate, and which log holds which write.
+//!
+//! Refuses to ask the kernel, whose judgement is what is checked.
+
+use super::scenario::{Part, What};
+use super::wal::{Point, RECORD};
+use super::world::{World, id};
+use crate::units::{Length, MILLI, Nanos, SECOND};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{Epoch, Loss, MemberId, Obstacle, Phase, Record, Refusal, Stamp};
+use tidegate_failover::core::agent::{Effect, Session};
+use tidegate_failover::core::{Limits, Times};
+
+/// What is checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// Two gates open, two primaries of one epoch, or a write acknowledged under an old one.
+    I1,
+    /// An effect or a record below the highest epoch seen.
+    I2,
+    /// A candidate is chosen while an older primary can still serve.
+    I3,
+    /// A promotion over the lag limit.
+    I4,
+    /// A write route to a member that takes no writes yet.
+    I5,
+    /// A promotion in a forbidden place.
+    I6,
+    /// A local commit on the old side, though its guard was awake.
+    Guarded,
+    /// An acknowledged write is gone where none may be.
+    Lost,
+    /// More is gone than the record says.
+    Bound,
+    /// The faults are over, and the database does not become whole.
+    Recovery,
+    /// Something panicked.
+    Panic,
+}
+
+/// A rule broken on purpose, for the tests of the checkers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mutation {
+    RelaysBlindly,
+    NoCompare,
+    ShortWait,
+    NoLagLimit,
+    RoutesEarly,
+    NoResidency,
+    NoGuard,
+    WaitsForNobody,
+    DeniesLoss,
+    NeverRewinds,
+}
+
+/// A write that its client was told is committed.
+struct Acknowledged {
+    record: Point,
+    at: Nanos,
+}
+
+#[derive(Default)]
+pub(super) struct Checks {
+    /// Whose gate was open under each epoch.
+    opened: BTreeMap<Epoch, usize>,
+    /// The record by which the candidate of each epoch was chosen.
+    chosen: BTreeMap<Epoch, Record>,
+    /// The highest stamp that each member has acted on, over all lives of its agent.
+    highest: BTreeMap<usize, Stamp>,
+    /// Without those that were lost.
+    acknowledged: Vec<Acknowledged>,
+    pub(super) writable: BTreeSet<(Stamp, MemberId)>,
+    pub(super) guard_woke: Nanos,
+}
+
+impl Checks {
+    /// Whose gate was open last.
+    pub(super) fn primary(&self) -> usize {
+        self.opened.last_key_value().map_or(0, |(_, host)| *host)
+    }
+
+    fn is_old(&self, epoch: Epoch) -> bool {
+        self.opened.last_key_value().is_some_and(|(newest, _)| *newest > epoch)
+    }
+}
+
+impl World {
+    /// Each rule is told once.
+    pub(super) fn broke(&mut self, rule: Rule, what: &str) {
+        if self.outcome.broken.iter().all(|(told, _)| *told != rule) {
+            self.trace.note(self.now, || format!("BROKEN {rule:?}: {what}"));
+            self.outcome.broken.push((rule, format!("{}: {what}", Length(self.now / MILLI * MILLI))));
+        }
+    }
+
+    /// A lease has changed.
+    pub(super) fn check_gate(&mut self, host: usize) {
+        let Some(epoch) = self.open_gate(host).map(|session| session.stamp.epoch) else { return };
+        if let Some(other) = (0..self.members.len()).find(|other| *other != host && self.open_gate(*other).is_some()) {
+            self.broke(Rule::I1, &format!("the gates of members {host} and {other} are open at once"));
+        }
+        if self.checks.chosen.keys().any(|chosen| *chosen > epoch) {
+            self.broke(Rule::I3, &format!("member {host} serves epoch {epoch} after its successor was chosen"));
+        }
+        match self.checks.opened.insert(epoch, host) {
+            Some(other) if other != host => {
+                self.broke(Rule::I1, &format!("members {host} and {other} serve epoch {epoch}"))
+            }
+            Some(_) => {}
+            None => {
+                self.note(host, || format!("the gate opens under epoch {epoch}"));
+                self.check_loss(host, epoch);
+            }
+        }
+    }
+
+    /// Which acknowledged writes a new primary lacks.
+    fn check_loss(&mut self, host: usize, epoch: Epoch) {
+        let Some(record) = self.checks.chosen.get(&epoch).cloned() else { return };
+        let Some(choice) = record.choice else { return self.broke(Rule::Bound, "a promotion has no record") };
+        self.outcome.promotions += 1;
+        self.outcome.switchovers += u64::from(choice.planned);
+        let tip = self.members[host].folder.tip;
+        let lacks = |write: &mut Acknowledged| !tip.is_some_and(|tip| self.wal.holds(tip, write.record));
+        let lost: Vec<Acknowledged> = self.checks.acknowledged.extract_if(.., lacks).collect();
+        let (Some(first), Some(last)) = (lost.first(), lost.last()) else { return };
+        let (count, span) = (lost.len() as u64, last.at - first.at);
+        let what = format!("member {host} lacks {count} acknowledged writes of {}", Length(span / MILLI * MILLI));
+        // Since the last primary served: a candidate that was promoted and never served has begun a timeline all the same.
+        let served = self.checks.opened.range(..epoch).next_back().map_or(Epoch(0), |(served, _)| *served);
+        let mut attempts = self.checks.chosen.range(served.next()..=epoch).map(|(_, attempt)| attempt);
+        let consented = attempts.clone().any(|attempt| attempt.glass.is_some());
+        let covers = |loss: Loss| match loss {
+            Loss::Nothing => false,
+            Loss::Bounded { safe_until, span: recorded, bytes } => {
+                let is_dated_later = |write: &Acknowledged| write.record.heartbeat >= Some(safe_until);
+                lost.iter().all(is_dated_later) && span <= recorded.0 * MILLI && count * RECORD <= bytes
+            }
+            Loss::Unknown => consented || record.tried.len() > 1,
+        };
+        // A restore takes the record of such an attempt away, and its bound with it.
+        let was_covered = choice.from.is_none() && attempts.any(|a| a.choice.as_ref().is_some_and(|c| covers(c.loss)));
+        if !covers(choice.loss) && !was_covered {
+            self.broke(Rule::Bound, &format!("{what}, and the record says {:?}", choice.loss));
+        }
+        if consented {
+            self.outcome.lost_by_consent += count;
+            return;
+        }
+        self.outcome.lost += count;
+        if self.outcome.synchronous || choice.planned {
+            self.broke(Rule::Lost, &what);
+        }
+        // Lag is judged at the primary's last sign of life, after which it may serve for one more lease.
+        if span > (Limits::DEFAULT.lag.0 + Times::DEFAULT.wait().0) * MILLI {
+            self.broke(Rule::I4, &what);
+        }
+    }
+
+    pub(super) fn check_acknowledged(&mut self, host: usize, session: Session, record: Point) {
+        let epoch = session.stamp.epoch;
+        if self.checks.is_old(epoch) {
+            self.broke(Rule::I1, &format!("member {host} acknowledges a write under the old epoch {epoch}"));
+        }
+        self.trace.event(self.now, "acknowledged", host, &record.position.lsn.0.to_be_bytes());
+        let pause = self.checks.acknowledged.last().map_or(0, |before| self.now - before.at);
+        self.outcome.longest_pause = self.outcome.longest_pause.max(pause);
+        self.outcome.acknowledged += 1;
+        self.checks.acknowledged.push(Acknowledged { record, at: self.now });
+    }
+
+    pub(super) fn check_commit(&mut self, host: usize, session: Session) {
+        let slept = !self.runs(host, Part::Guard) || self.checks.guard_woke == self.now;
+        if self.checks.is_old(session.stamp.epoch) && !slept {
+            self.broke(Rule::Guarded, &format!("member {host} commits while its successor serves"));
+        }
+    }
+
+    pub(super) fn check_effect(&mut self, host: usize, effect: Effect) {
+        let stamp = match effect {
+            Effect::Keep(stamp) => stamp,
+            Effect::Claim { claim, .. } => claim.stamp,
+            Effect::Call(call, _) | Effect::Confirm(call) => call.stamp,
+            _ => return,
+        };
+        if let Some(highest) = self.checks.highest.insert(host, stamp).filter(|highest| !stamp.follows(*highest)) {
+            self.broke(
+                Rule::I2,
+                &format!("member {host} acts under epoch {} after epoch {}", stamp.epoch, highest.epoch),
+            );
+        }
+    }
+
+    /// The store is about to keep another epoch or phase.
+    pub(super) fn check_step(&mut self, next: &Record) {
+        let (before, epoch) = (self.store.kept.record.stamp, next.stamp.epoch);
+        if !next.stamp.follows(before) {
+            self.broke(Rule::I2, &format!("the record falls from epoch {} to {epoch}", before.epoch));
+        }
+        match &next.phase {
+            Phase::Promoting(candidate) => {
+                self.checks.chosen.insert(epoch, next.clone());
+                if let Some(open) = (0..self.members.len()).find(|host| self.open_gate(*host).is_some()) {
+                    self.broke(Rule::I3, &format!("{candidate} is chosen while the gate of member {open} is open"));
+                }
+            }
+            Phase::Blocked(why) => self.count_refusal(why),
+            Phase::Steady | Phase::Fencing | Phase::Routing | Phase::Rebuilding => {}
+        }
+    }
+
+    /// Judged when the controller decides: a place may be forbidden while its write is on the way.
+    pub(super) fn check_residency(&mut self, next: &Record) {
+        if let Phase::Promoting(candidate) = next.phase
+            && self.has(usize::from(candidate.0), What::Forbid)
+        {
+            self.broke(Rule::I6, &format!("{candidate} is chosen in a forbidden place"));
+        }
+    }
+
+    pub(super) fn check_route(&mut self, stamp: Stamp, member: MemberId) {
+        if stamp.epoch > Epoch(1) && !self.checks.writable.contains(&(stamp, member)) {
+            self.broke(
+                Rule::I5,
+                &format!("writers are led to {member} before it is promoted under epoch {}", stamp.epoch),
+            );
+        }
+    }
+
+    /// STEADY, writes are acknowledged, and every member that lives is counted and holds those of a second ago.
+    pub(super) fn is_whole(&self) -> bool {
+        let (kept, writes) = (&self.store.kept, &self.checks.acknowledged);
+        let settled = writes.iter().rev().find(|write| write.at + SECOND < self.now);
+        let Some(write) = settled.filter(|write| write.at > self.faults.last) else { return false };
+        let follows = |host: usize| {
+            let holds = self.members[host].folder.tip.is_some_and(|tip| self.wal.holds(tip, write.record));
+            let belongs = self.is_configured(host) && self.runs(host, Part::Agent);
+            !belongs || (holds && kept.record.roster.acknowledged.has(id(host)))
+        };
+        let serves = kept.standing().is_some() && self.open_gate(self.checks.primary()).is_some();
+        serves && kept.record.phase == Phase::Steady && (0..self.members.len()).all(follows)
+    }
+
+    /// Counts why nobody is promoted. What speaks against the lost primary itself is no news.
+    pub(super) fn count_refusal(&mut self, why: &Obstacle) {
+        let (blocked, lost) = (&mut self.outcome.blocked, self.store.kept.record.primary);
+        match why {
+            Obstacle::Unheard(_) => blocked.extend(["unheard after a restore"]),
+            Obstacle::Uncut(_) => blocked.extend(["routes not cut"]),
+            Obstacle::TooFewRead { .. } => blocked.extend(["too few standbys read"]),
+            Obstacle::NoCandidate(all) => {
+                let others = all.iter().filter(|(member, _)| Some(*member) != lost);
+                blocked.extend(others.flat_map(|(_, refusals)| refusals).map(reason));
+            }
+        }
+    }
+}
+
+fn reason(refusal: &Refusal) -> &'static str {
+    match refusal {
+        Refusal::Forbidden(_) => "forbidden place",
+        Refusal::Unwell(_) => "candidate down",
+        Refusal::Unacknowledged => "never counted",
+        Refusal::Silent => "agent silent",
+        Refusal::Promised => "under a promise",
+        Refusal::NoPosition => "no position",
+        Refusal::OtherSystem { .. } => "other system identifier",
+        Refusal::OtherTimeline { .. } => "other timeline",
+        Refusal::NothingRecorded => "nothing recorded",
+        Refusal::RecordedTooEarly { .. } => "recorded too early",
+        Refusal::LagUnknown => "lag unknown",
+        Refusal::Lagging { .. } => "lagging",
+        Refusal::Behind { .. } => "behind another standby",
+        Refusal::CapacityUnknown | Refusal::TooSmall { .. } => "capacity",
+    }
+}

@@ -1,0 +1,241 @@
+//! A model of PostgreSQL: commits, streaming replication, `ANY n` synchronous commit, timelines and promotion.
+//!
+//! It knows nothing of leases and epochs: like the real one, a primary commits whatever reaches it for as long as it runs.
+
+use super::scenario::{Part, What};
+use super::wal::Point;
+use super::world::{Event, World, id};
+use super::{guard, member};
+use crate::units::{MILLI, Nanos, SECOND};
+use std::collections::{BTreeMap, VecDeque};
+use tidegate_domain::{Lsn, MemberId, Members, Sample, Stamp, SyncMode, Wall};
+use tidegate_failover::core::Replica;
+use tidegate_failover::core::agent::{Door, Senses, Session};
+
+/// The size of a file of the log, in bytes.
+const SEGMENT: u64 = 16 << 20;
+/// How late the log reaches a standby that is `behind`.
+const BEHIND: Nanos = 6 * SECOND;
+/// A standby that has said nothing for so long no longer streams.
+const SENDER_TIMEOUT: Nanos = 5 * SECOND;
+/// `max_connections`: so many commits can wait for standbys.
+const WAITING_MAX: usize = 100;
+
+/// What outlives the processes.
+#[derive(Default)]
+pub(super) struct Folder {
+    /// The end of the flushed log; none: there is no data.
+    pub(super) tip: Option<Point>,
+    /// `standby.signal`.
+    pub(super) standby: bool,
+    /// It was a primary, and has neither followed another since nor been rewound.
+    pub(super) led: bool,
+    /// `primary_conninfo`.
+    pub(super) follows: Option<usize>,
+    /// `synchronous_standby_names`.
+    pub(super) sync: SyncMode,
+}
+
+/// One that runs.
+pub(super) struct Postgres {
+    /// It takes connections.
+    pub(super) ready: bool,
+    replayed: Point,
+    has_streamed: bool,
+    /// It has written its last record, and ends when its standbys have that.
+    shuts_down: bool,
+    /// `pg_stat_replication`: how far each standby has flushed, and when it said so.
+    flushed: BTreeMap<MemberId, (Lsn, Nanos)>,
+    waiting: VecDeque<(Session, Point)>,
+    /// At the heartbeat before: how far it was, and for whom it waited.
+    before: Option<(Lsn, Members)>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Input {
+    Ready,
+    ShutDown,
+    Promote(Stamp),
+    Commit(Session),
+    Heartbeat(Wall),
+    /// From this primary, its log up to here.
+    Log(usize, Point),
+    Flushed(usize, Point),
+}
+
+impl World {
+    pub(super) fn start_postgres(&mut self, host: usize) {
+        let after = self.millis(50..400);
+        let can = self.process(host, Part::Postgres).killed == 0 && !self.has(host, What::DiskFull);
+        let Some(replayed) = self.members[host].folder.tip.filter(|_| can) else {
+            return self.post(after, host, Event::Guard(guard::Input::Stop));
+        };
+        // No statement waits for a server that is not there.
+        self.process(host, Part::Postgres).end();
+        let (flushed, waiting) = (BTreeMap::new(), VecDeque::new());
+        self.members[host].postgres = Some(Postgres {
+            ready: false,
+            replayed,
+            has_streamed: false,
+            shuts_down: false,
+            flushed,
+            waiting,
+            before: None,
+        });
+        self.post(after, host, Event::Postgres(Input::Ready));
+    }
+
+    pub(super) fn end_postgres(&mut self, host: usize) {
+        self.process(host, Part::Postgres).end();
+        if self.members[host].postgres.take().is_some() {
+            self.note(host, || "PostgreSQL ends".to_owned());
+        }
+    }
+
+    /// It ends by itself, and its guard sees that.
+    pub(super) fn crash_postgres(&mut self, host: usize) {
+        if self.members[host].postgres.is_some() {
+            self.end_postgres(host);
+            self.hand(host, Event::Guard(guard::Input::Stop));
+        }
+    }
+
+    /// The one that would answer a query now.
+    fn answering(&self, host: usize) -> Option<&Postgres> {
+        self.members[host].postgres.as_ref().filter(|postgres| postgres.ready && self.runs(host, Part::Postgres))
+    }
+
+    /// What a standby says of itself.
+    pub(super) fn replica(&self, host: usize) -> Option<Replica> {
+        let (postgres, folder) = (self.answering(host)?, &self.members[host].folder);
+        let tip = folder.tip.filter(|_| folder.standby)?;
+        let lsn = tip.position.lsn;
+        Some(Replica {
+            system: tip.system,
+            timeline: tip.position.timeline,
+            received: Some(if postgres.has_streamed { lsn } else { Lsn(lsn.0 / SEGMENT * SEGMENT) }),
+            replayed: Some(postgres.replayed.position.lsn),
+            heartbeat: postgres.replayed.heartbeat,
+        })
+    }
+
+    /// The log of the primary on `host`, if its gate lets somebody in at `door` now.
+    pub(super) fn log_behind(&self, host: usize, door: Door) -> Option<Point> {
+        let member = &self.members[host];
+        self.answering(host).filter(|_| !member.folder.standby && self.runs(host, Part::Agent))?;
+        member.agent.as_ref()?.admit(door, self.mono(host)).ok().and(member.folder.tip)
+    }
+
+    pub(super) fn at_postgres(&mut self, host: usize, input: Input) {
+        let (full, member) = (self.has(host, What::DiskFull), &mut self.members[host]);
+        let (Some(postgres), Some(tip)) = (&mut member.postgres, member.folder.tip) else { return };
+        match (input, member.folder.standby) {
+            (Input::Ready, standby) => {
+                postgres.ready = true;
+                let role = if standby { "standby" } else { "primary" };
+                self.note(host, || format!("PostgreSQL runs as a {role} at {}", tip.position));
+            }
+            (Input::ShutDown, standby) if standby || !postgres.ready => self.crash_postgres(host),
+            (Input::Commit(_) | Input::Heartbeat(_), _) if postgres.shuts_down => {}
+            _ if !postgres.ready => {}
+            (Input::Promote(_) | Input::Log(..), false)
+            | (Input::Commit(_) | Input::Heartbeat(_) | Input::Flushed(..), true) => {}
+            // A log that cannot be written is a PANIC.
+            _ if full => self.crash_postgres(host),
+            (Input::Promote(stamp), true) => {
+                member.folder.tip = Some(self.wal.fork(tip, stamp.epoch.0 as u32));
+                member.folder.standby = false;
+                self.checks.writable.insert((stamp, id(host)));
+                self.note(host, || format!("promoted at {}", tip.position));
+            }
+            (Input::ShutDown, _) => {
+                postgres.shuts_down = true;
+                let checkpoint = self.wal.append(tip);
+                self.flush(host, checkpoint);
+            }
+            (Input::Log(from, log), true) => self.receive(host, from, tip, log),
+            (Input::Commit(session), false) => {
+                let record = self.wal.append(tip);
+                if postgres.waiting.len() < WAITING_MAX {
+                    postgres.waiting.push_back((session, record));
+                }
+                self.check_commit(host, session);
+                self.flush(host, record);
+            }
+            (Input::Heartbeat(taken), false) => self.heartbeat(host, tip, taken),
+            (Input::Flushed(by, log), false) => {
+                if self.wal.holds(tip, log) {
+                    let flushed = postgres.flushed.entry(id(by)).or_default();
+                    *flushed = (flushed.0.max(log.position.lsn), self.now);
+                    if postgres.shuts_down && postgres.flushed.values().all(|(lsn, _)| *lsn == tip.position.lsn) {
+                        self.crash_postgres(host);
+                    }
+                    self.release_commits(host);
+                }
+            }
+        }
+    }
+
+    fn heartbeat(&mut self, host: usize, tip: Point, taken: Wall) {
+        let mut record = self.wal.append(tip);
+        record.heartbeat = Some(taken);
+        let member = &mut self.members[host];
+        let Some(postgres) = &mut member.postgres else { return };
+        let sample = Some(Sample { position: record.position, system: record.system, taken });
+        let (mut senses, waits_for) = (Senses { sample, ..Senses::default() }, member.folder.sync.of);
+        postgres.flushed.retain(|_, (_, said)| self.now < *said + SENDER_TIMEOUT);
+        if let Some((written, waited_for)) = postgres.before.replace((record.position.lsn, waits_for)) {
+            senses.waits_for = waits_for.and(waited_for);
+            senses.caught_up =
+                postgres.flushed.iter().filter(|(_, (lsn, _))| *lsn >= written).map(|(m, _)| *m).collect();
+        }
+        self.post(MILLI, host, Event::Agent(member::Input::Beat(senses)));
+        self.flush(host, record);
+    }
+
+    fn flush(&mut self, host: usize, record: Point) {
+        self.members[host].folder.tip = Some(record);
+        self.release_commits(host);
+        if self.log_behind(host, Door::Replication).is_none() {
+            return;
+        }
+        for standby in 0..self.members.len() {
+            if self.members[standby].folder.follows != Some(host) || self.has(standby, What::WalsenderStopped) {
+                continue;
+            }
+            let log = Event::Postgres(Input::Log(host, record));
+            if self.has(standby, What::Behind) && self.reaches(host, standby) {
+                self.post(BEHIND, standby, log);
+            } else {
+                self.send(host, standby, log);
+            }
+        }
+    }
+
+    /// A standby takes only a log that continues its own.
+    fn receive(&mut self, host: usize, from: usize, tip: Point, log: Point) {
+        let (replays, member) = (!self.has(host, What::ReplayPaused), &mut self.members[host]);
+        let Some(postgres) = &mut member.postgres else { return };
+        if member.folder.follows == Some(from) && self.wal.holds(log, tip) {
+            (member.folder.tip, postgres.has_streamed) = (Some(log), true);
+            member.folder.led = false;
+            if replays {
+                postgres.replayed = log;
+            }
+            self.send(host, from, Event::Postgres(Input::Flushed(host, log)));
+        }
+    }
+
+    /// Answers the commits that enough standbys hold.
+    fn release_commits(&mut self, host: usize) {
+        let sync = self.members[host].folder.sync;
+        while let Some(Postgres { waiting, flushed, .. }) = &mut self.members[host].postgres
+            && let Some((session, record)) = waiting.front().copied()
+            && flushed.iter().filter(|(m, (lsn, _))| sync.of.has(**m) && *lsn >= record.position.lsn).count()
+                >= usize::from(sync.quorum)
+        {
+            waiting.pop_front();
+            self.hand(host, Event::Agent(member::Input::Committed(session, record)));
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Machines, their processes and the network between them, in virtual time.
+//!
+//! Owns the order of events. A paused process gets its events when it wakes; a killed one never gets those of its former life.
+
+use super::check::{Checks, Mutation};
+use super::controller::{Controller, Trap};
+use super::faults::Faults;
+use super::member::Member;
+use super::scenario::{Part, Shape, Spec, What};
+use super::store::Store;
+use super::wal::Wal;
+use super::{Outcome, controller, faults, guard, member, postgres, store};
+use crate::clock::Clock;
+use crate::trace::Trace;
+use crate::units::{MILLI, Nanos, SECOND, Span};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::Range;
+use tidegate_domain::{Lsn, MemberId, Mono, Position, Wall};
+use tidegate_failover::core::Times;
+
+/// Between two processes of one machine.
+const LOCAL: Nanos = MILLI / 10;
+/// Unix milliseconds at which every run begins.
+const BEGIN: i64 = 1_800_000_000_000;
+
+/// What happens, and to which process.
+pub(super) enum Event {
+    Agent(member::Input),
+    Guard(guard::Input),
+    Postgres(postgres::Input),
+    Controller(controller::Input),
+    Store(store::Input),
+    Fault(faults::Input),
+}
+
+impl Event {
+    /// Which of its machine's processes takes it. Controllers and the store are alone on theirs; faults need none.
+    fn process(&self) -> Option<usize> {
+        match self {
+            Self::Agent(_) | Self::Controller(_) | Self::Store(_) => Some(Part::Agent as usize),
+            Self::Guard(_) => Some(Part::Guard as usize),
+            Self::Postgres(_) => Some(Part::Postgres as usize),
+            Self::Fault(_) => None,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Process {
+    /// By how many faults.
+    pub(super) killed: u32,
+    pub(super) paused: u32,
+    pub(super) life: u32,
+    pub(super) held: Vec<Event>,
+}
+
+impl Process {
+    pub(super) fn runs(&self) -> bool {
+        self.killed == 0 && self.paused == 0
+    }
+
+    /// Whatever was on its way to it is lost.
+    pub(super) fn end(&mut self) {
+        self.life += 1;
+        self.held.clear();
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Host {
+    pub(super) clock: Clock,
+    pub(super) processes: [Process; 3],
+    /// The faults that last now.
+    pub(super) troubles: Vec<What>,
+}
+
+/// Who waits for an answer: one life of an agent or of a controller.
+#[derive(Clone, Copy)]
+pub(super) struct Caller {
+    pub(super) host: usize,
+    life: u32,
+}
+
+/// Events by time, and within one time in the order in which they were posted. They are large, so the heap holds their slots.
+#[derive(Default)]
+struct Queue {
+    due: BinaryHeap<Reverse<(Nanos, u64, usize)>>,
+    slots: Vec<Option<(usize, u32, Event)>>,
+    free: Vec<usize>,
+    posted: u64,
+}
+
+pub(super) struct World {
+    pub(super) now: Nanos,
+    pub(super) rng: StdRng,
+    pub(super) trace: Trace,
+    pub(super) shape: Shape,
+    /// The members, a spare one, the controllers, the store.
+    pub(super) hosts: Vec<Host>,
+    pub(super) members: Vec<Member>,
+    pub(super) controllers: Vec<Controller>,
+    pub(super) store: Store,
+    pub(super) wal: Wal,
+    pub(super) faults: Faults,
+    pub(super) checks: Checks,
+    pub(super) outcome: Outcome,
+    pub(super) mutation: Option<Mutation>,
+    pub(super) trap: Option<Trap>,
+    delay: Span,
+    queue: Queue,
+}
+
+/// The member on this host.
+pub(super) fn id(host: usize) -> MemberId {
+    MemberId(host as u8)
+}
+
+impl World {
+    /// A database that was just founded on its first member. Nothing runs yet.
+    pub(super) fn new(spec: &Spec, seed: u64, dense: bool) -> Self {
+        let shape = spec.shapes[(seed % spec.shapes.len() as u64) as usize];
+        let (mut rng, mut wal) = (StdRng::seed_from_u64(seed), Wal::default());
+        let drift = Times::DEFAULT.drift_ppm as i32;
+        let host = |_| {
+            let mut clock = Clock::new(rng.random_range(SECOND..1_000_000 * SECOND));
+            clock.drift(rng.random_range(-drift..=drift), 0);
+            Host { clock, ..Host::default() }
+        };
+        let hosts = (0..usize::from(shape.members) + usize::from(shape.controllers) + 2).map(host).collect();
+        let mut members: Vec<Member> = (0..=shape.members).map(|_| Member::default()).collect();
+        members[0].folder.tip = Some(wal.initdb(Position { timeline: 1, lsn: Lsn(1 << 24) }));
+        Self {
+            now: 0,
+            rng,
+            trace: Trace::new(dense),
+            shape,
+            hosts,
+            members,
+            controllers: (0..shape.controllers).map(|_| Controller::new(Times::DEFAULT, Mono(0))).collect(),
+            store: Store::found(shape),
+            wal,
+            faults: Faults::default(),
+            checks: Checks::default(),
+            outcome: Outcome { seed, synchronous: shape.writes_wait_for > 0, ..Outcome::default() },
+            mutation: None,
+            trap: None,
+            delay: spec.delay,
+            queue: Queue::default(),
+        }
+    }
+
+    pub(super) fn store_host(&self) -> usize {
+        self.hosts.len() - 1
+    }
+
+    pub(super) fn controller_hosts(&self) -> Range<usize> {
+        self.members.len()..self.store_host()
+    }
+
+    pub(super) fn process(&mut self, host: usize, part: Part) -> &mut Process {
+        &mut self.hosts[host].processes[part as usize]
+    }
+
+    pub(super) fn runs(&self, host: usize, part: Part) -> bool {
+        self.hosts[host].processes[part as usize].runs()
+    }
+
+    pub(super) fn has(&self, host: usize, what: What) -> bool {
+        self.hosts[host].troubles.contains(&what)
+    }
+
+    pub(super) fn mono(&self, host: usize) -> Mono {
+        Mono(self.hosts[host].clock.mono(self.now))
+    }
+
+    pub(super) fn wall(&self, host: usize) -> Wall {
+        Wall(BEGIN + self.hosts[host].clock.wall_ms(self.now))
+    }
+
+    /// How long until this host's clock says `at`.
+    pub(super) fn until(&self, host: usize, at: Mono) -> Nanos {
+        self.hosts[host].clock.when(at.0).saturating_sub(self.now)
+    }
+
+    pub(super) fn draw(&mut self, span: Span) -> Nanos {
+        self.rng.random_range(span.from..=span.to)
+    }
+
+    pub(super) fn millis(&mut self, among: Range<u64>) -> Nanos {
+        self.rng.random_range(among.start * MILLI..among.end * MILLI)
+    }
+
+    pub(super) fn note(&mut self, host: usize, text: impl FnOnce() -> String) {
+        let controllers = self.controller_hosts();
+        self.trace.note(self.now, || match host {
+            _ if host < controllers.start => format!("member {host}: {}", text()),
+            _ if host < controllers.end => format!("controller {}: {}", host - controllers.start, text()),
+            _ => format!("store: {}", text()),
+        });
+    }
+
+    /// Has `event` happen on `host` after so long.
+    pub(super) fn post(&mut self, after: Nanos, host: usize, event: Event) {
+        let life = event.process().map_or(0, |process| self.hosts[host].processes[process].life);
+        let queue = &mut self.queue;
+        let slot = queue.free.pop().unwrap_or_else(|| {
+            queue.slots.push(None);
+            queue.slots.len() - 1
+        });
+        queue.slots[slot] = Some((host, life, event));
+        queue.posted += 1;
+        queue.due.push(Reverse((self.now + after, queue.posted, slot)));
+    }
+
+    /// To another process of the same machine: in order, and never lost.
+    pub(super) fn hand(&mut self, host: usize, event: Event) {
+        self.post(LOCAL, host, event);
+    }
+
+    pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
+        let cut = |a: usize, b: usize| {
+            self.has(a, What::CutOff)
+                || (b == self.store_host() && self.has(a, What::CutFromStore))
+                || (b < self.members.len() && self.has(a, What::CutFromMembers))
+        };
+        !cut(from, to) && !cut(to, from)
+    }
+
+    /// Over the network, where messages overtake each other.
+    pub(super) fn send(&mut self, from: usize, to: usize, event: Event) {
+        if self.reaches(from, to) {
+            let slow = self.has(from, What::SlowNetwork) || self.has(to, What::SlowNetwork);
+            let delay =
+                if slow && self.rng.random_ratio(1, 3) { self.millis(100..6000) } else { self.draw(self.delay) };
+            self.post(delay, to, event);
+        }
+    }
+
+    pub(super) fn caller(&self, host: usize) -> Caller {
+        Caller { host, life: self.hosts[host].processes[Part::Agent as usize].life }
+    }
+
+    /// A connection does not outlive the process that opened it.
+    pub(super) fn reply(&mut self, from: usize, to: Caller, event: Event) {
+        if self.caller(to.host).life == to.life {
+            self.send(from, to.host, event);
+        }
+    }
+
+    /// Plays all that happens up to `end`.
+    pub(super) fn play_until(&mut self, end: Nanos) {
+        while let Some(Reverse((at, _, slot))) = self.queue.due.peek().copied().filter(|next| next.0.0 <= end) {
+            self.queue.due.pop();
+            self.queue.free.push(slot);
+            self.now = at;
+            if let Some((host, life, event)) = self.queue.slots[slot].take() {
+                self.deliver(host, life, event);
+            }
+        }
+        self.now = end;
+        self.trace.event(end, "posted", 0, &self.queue.posted.to_be_bytes());
+    }
+
+    fn deliver(&mut self, host: usize, life: u32, event: Event) {
+        if let Some(process) = event.process().map(|process| &mut self.hosts[host].processes[process]) {
+            if process.killed > 0 || process.life != life {
+                return;
+            }
+            if process.paused > 0 {
+                return process.held.push(event);
+            }
+        }
+        match event {
+            Event::Agent(input) => self.at_agent(host, input),
+            Event::Guard(input) => self.at_guard(host, input),
+            Event::Postgres(input) => self.at_postgres(host, input),
+            Event::Controller(input) => self.at_controller(host, input),
+            Event::Store(input) => self.at_store(input),
+            Event::Fault(input) => self.at_fault(host, input),
+        }
+    }
+}

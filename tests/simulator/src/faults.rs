@@ -1,0 +1,429 @@
+//! Faults of one run: which, on whom, from when to when, and what is true of a place while they last.
+//!
+//! Owns the truth against which verdicts are held. Refuses names that the fleet does not have.
+
+use crate::scenario::{Fault, How, Scenario, What};
+use crate::units::{MILLI, Nanos, Share, Span};
+use crate::world::server_places;
+use anyhow::{Context, Result, bail, ensure};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tidegate_detector::probe::Asked;
+use tidegate_domain::{EndpointIx, Fleet, GroupIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
+
+/// Whom a fault is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Whom {
+    Provider(ProviderIx),
+    Region(RegionIx),
+    Endpoint(EndpointIx),
+    /// All that one service has in a region.
+    Service(ServiceIx, RegionIx),
+    Vantage(VantageIx),
+    /// All servers, where there are several.
+    Server,
+    /// One of several.
+    OneServer(usize),
+    /// Whoever drives when the fault begins: until then it may be any of them.
+    Driver,
+    /// The provider where the driver stands by then.
+    DriverProvider,
+    Everything,
+}
+
+/// Whose way to a place is lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    Place(Whom),
+    Group(GroupIx),
+}
+
+impl Side {
+    fn named(fleet: &Fleet, name: &str) -> Option<Self> {
+        let provider = fleet.providers.iter().position(|p| p.name.as_str() == name).map(|i| Whom::Provider(i.into()));
+        let region = || fleet.regions.iter().position(|r| r.name.to_string() == name).map(|i| Whom::Region(i.into()));
+        let group = || fleet.groups.iter().position(|g| g.name.as_str() == name).map(|i| Self::Group(i.into()));
+        provider.or_else(region).map(Self::Place).or_else(group)
+    }
+    /// A client group stands in every region of its area under its law.
+    pub(crate) fn has_region(self, fleet: &Fleet, region: RegionIx) -> bool {
+        match self {
+            Self::Place(whom) => whom.has_region(fleet, region),
+            Self::Group(g) => {
+                let (group, of) = (&fleet.groups[g.at()], &fleet.regions[region.at()]);
+                (of.area, of.jurisdiction) == (group.area, group.jurisdiction)
+            }
+        }
+    }
+}
+
+/// A fault of this run.
+#[derive(Debug, Clone)]
+pub(crate) struct Planned {
+    pub(crate) fault: Fault,
+    pub(crate) whom: Whom,
+    pub(crate) how: How,
+    /// Of a path.
+    pub(crate) side: Option<Side>,
+    /// The smaller side of a split.
+    pub(crate) part: Vec<RegionIx>,
+    /// Whether the server, or every server, stands there or at a place that the fault is about.
+    pub(crate) with_server: bool,
+    pub(crate) begins: Nanos,
+    /// After that it is repaired; the same as `begins` where nothing is.
+    pub(crate) ends: Nanos,
+    pub(crate) active: bool,
+}
+
+impl Planned {
+    /// For how long, in a run that lasts until `end`. What has no end of its own goes on until then.
+    pub(crate) fn lasts(&self, end: Nanos) -> Nanos {
+        let to = if self.ends > self.begins { self.ends.min(end) } else { end };
+        to.saturating_sub(self.begins)
+    }
+
+    /// Whether it is about a place, or about the ways from there.
+    pub(crate) fn touches(&self, fleet: &Fleet, place: RegionIx) -> bool {
+        let beside = self.side.is_some_and(|s| s.has_region(fleet, place));
+        beside || self.part.contains(&place) || self.whom.has_region(fleet, place)
+    }
+}
+
+/// A part of the day that no fault may touch: the fleet settles.
+pub(crate) const SETTLE: Nanos = 30_000_000_000;
+
+fn draw(rng: &mut StdRng, span: Span) -> Nanos {
+    rng.random_range(span.from..=span.to)
+}
+
+/// The faults of this seed, in the order of their beginning. `servers` is where each server stands.
+pub(crate) fn plan(scenario: &Scenario, fleet: &Fleet, servers: &[RegionIx], rng: &mut StdRng) -> Result<Vec<Planned>> {
+    let by_place: Vec<(String, &Fault)> = scenario.spec.faults_by_place().collect();
+    let (named, drawn) = by_place.split_at(scenario.spec.faults.len());
+    let mut faults = named.to_vec();
+    for _ in 0..scenario.spec.random.as_ref().map_or(0, |r| r.count) {
+        faults.push(drawn[rng.random_range(0..drawn.len())].clone());
+    }
+    let all = faults.into_iter().map(|(place, fault)| {
+        let only = scenario.spec.gossip_only;
+        planned(fault, only, fleet, servers, rng).with_context(|| place.clone())
+    });
+    let mut all = all.collect::<Result<Vec<Planned>>>()?;
+    all.sort_by_key(|f| f.begins);
+    Ok(all)
+}
+
+/// Every fault of the file once, those that a seed may draw too, each as early and as long as it can be.
+pub(crate) fn longest(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<Planned>> {
+    // Whom it hits is drawn; of what kind that is, is not.
+    let (mut rng, servers) = (StdRng::seed_from_u64(0), server_places(scenario, fleet)?);
+    let longest = |(place, fault): (String, &Fault)| {
+        let only = scenario.spec.gossip_only;
+        let mut planned = planned(fault, only, fleet, &servers, &mut rng).with_context(|| place)?;
+        (planned.begins, planned.ends) = (fault.at.from, fault.at.from + fault.lasts.to);
+        Ok(planned)
+    };
+    scenario.spec.faults_by_place().map(longest).collect()
+}
+
+/// One fault of this run.
+fn planned(fault: &Fault, gossip_only: bool, fleet: &Fleet, servers: &[RegionIx], rng: &mut StdRng) -> Result<Planned> {
+    let whom = whom(fault, fleet, servers.len(), rng)?;
+    if gossip_only {
+        let fits = matches!(whom, Whom::Provider(_) | Whom::Region(_) | Whom::Vantage(_) | Whom::Everything);
+        let asked = matches!(fault.what, What::Slow | What::Errs | What::Lies | What::Follows | What::Api);
+        ensure!(fits && !asked, "of a scenario with `gossipOnly`, which has neither a server nor targets");
+    }
+    let part = if fault.what == What::Split { part(fault, whom, fleet, servers, rng)? } else { Vec::new() };
+    let hows = [How::Refuse, How::Hang, How::BlackHole, How::Err];
+    let how = if fault.how == How::Any { hows[rng.random_range(0..hows.len())] } else { fault.how };
+    let begins = draw(rng, fault.at);
+    let ends = begins + draw(rng, fault.lasts);
+    let side = fault.from.as_deref().map(|name| {
+        let groups: Vec<&str> = fleet.groups.iter().map(|g| g.name.as_str()).collect();
+        let groups = groups.join(", ");
+        let unknown = || format!("`from: {name}` is no provider or region of the fleet, and no client group: {groups}");
+        Side::named(fleet, name).with_context(unknown)
+    });
+    let (side, fault) = (side.transpose()?, fault.clone());
+    let mut planned = Planned { fault, whom, how, side, part, with_server: false, begins, ends, active: false };
+    planned.with_server = servers.iter().all(|place| planned.touches(fleet, *place));
+    Ok(planned)
+}
+
+/// The region of `whom` and others, drawn among those with vantages.
+fn part(fault: &Fault, whom: Whom, fleet: &Fleet, servers: &[RegionIx], rng: &mut StdRng) -> Result<Vec<RegionIx>> {
+    let first = match whom {
+        Whom::Region(r) => r,
+        Whom::OneServer(server) => servers[server],
+        _ => servers[0],
+    };
+    let mut others: Vec<RegionIx> = (0..fleet.regions.len())
+        .map(RegionIx::from)
+        .filter(|r| *r != first && fleet.vantages.iter().any(|v| v.region == *r))
+        .collect();
+    let wanted = fault.regions as usize;
+    ensure!(wanted <= others.len(), "regions: {wanted} is all there are with vantages: the other side would be empty");
+    let mut part = vec![first];
+    while part.len() < wanted {
+        part.push(others.swap_remove(rng.random_range(0..others.len())));
+    }
+    Ok(part)
+}
+
+/// `server-2` is the second.
+fn server_named(name: &str, servers: usize) -> Option<Whom> {
+    let number: usize = name.strip_prefix("server-")?.parse().ok()?;
+    (1..=servers).contains(&number).then(|| Whom::OneServer(number - 1))
+}
+
+fn whom(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Result<Whom> {
+    let of = fault.of.as_str();
+    let serving: Vec<RegionIx> = (0..fleet.regions.len())
+        .map(RegionIx::from)
+        .filter(|r| fleet.endpoints.iter().any(|e| e.region == *r))
+        .collect();
+    let mut clouds: Vec<ProviderIx> = serving.iter().map(|r| fleet.provider_of(*r)).collect();
+    clouds.dedup();
+    let named = |name: &str| {
+        let provider = fleet.providers.iter().position(|p| p.name.as_str() == name);
+        let region = fleet.regions.iter().position(|r| r.name.to_string() == name);
+        let vantage = fleet.vantages.iter().position(|v| v.name.as_str() == name);
+        let endpoint = fleet.endpoints.iter().position(|e| e.name.as_str() == name);
+        let provider = provider.map(|i| Whom::Provider(i.into())).or_else(|| region.map(|i| Whom::Region(i.into())));
+        let service = || {
+            let (service, region) = name.split_once(" in ")?;
+            let service = fleet.services.iter().position(|s| s.name.as_str() == service)?;
+            let region = fleet.regions.iter().position(|r| r.name.to_string() == region)?;
+            Some(Whom::Service(service.into(), region.into()))
+        };
+        provider
+            .or_else(service)
+            .or_else(|| vantage.map(|i| Whom::Vantage(i.into())))
+            .or_else(|| endpoint.map(|i| Whom::Endpoint(i.into())))
+    };
+    let mut pick = |n: usize| rng.random_range(0..n);
+    let several = servers > 1;
+    let found = match of {
+        "any-provider" => Whom::Provider(clouds[pick(clouds.len())]),
+        "any-region" => Whom::Region(serving[pick(serving.len())]),
+        "any-endpoint" => Whom::Endpoint(pick(fleet.endpoints.len()).into()),
+        "any-vantage" => Whom::Vantage(pick(fleet.vantages.len()).into()),
+        "server" => Whom::Server,
+        "any-server" if several => Whom::OneServer(pick(servers)),
+        "driver" if several => Whom::Driver,
+        "driver-provider" if several => Whom::DriverProvider,
+        "everything" => Whom::Everything,
+        name => match server_named(name, servers).filter(|_| several).or_else(|| named(name)) {
+            Some(found) => found,
+            None => bail!(
+                "`of: {name}` is no provider, region, vantage or endpoint of the fleet, no `SERVICE in REGION`, and none of \
+                 any-provider, any-region, any-endpoint, any-vantage, server, everything; with `servers`, of server-1 and so on, \
+                 any-server, driver, driver-provider"
+            ),
+        },
+    };
+    fits(fault, found, fleet)?;
+    Ok(found)
+}
+
+/// Whether such a thing can happen to it.
+fn fits(fault: &Fault, found: Whom, fleet: &Fleet) -> Result<()> {
+    let (of, what) = (&fault.of, fault.what);
+    let server = matches!(found, Whom::Server | Whom::OneServer(_) | Whom::Driver);
+    let process = server || matches!(found, Whom::Vantage(_) | Whom::Everything);
+    let place = matches!(found, Whom::Provider(_) | Whom::Region(_));
+    let fits = match what {
+        What::Down | What::Cut if found == Whom::DriverProvider => true,
+        What::Down | What::Slow | What::Errs | What::Lies => {
+            place || matches!(found, Whom::Endpoint(_) | Whom::Service(..))
+        }
+        What::Crash | What::Pause | What::Mute | What::Deaf | What::GossipCut | What::Lossy | What::Clock => process,
+        What::Cut | What::Path | What::Follows => place,
+        What::Split => matches!(found, Whom::Region(_) | Whom::Server | Whom::OneServer(_)),
+        What::Api => matches!(found, Whom::Provider(_)),
+        What::StoreAway => server,
+        What::StoreFull | What::StoreStall => found == Whom::Server,
+    };
+    if !fits {
+        bail!("does not fit `of: {of}`: {}", what.whose());
+    }
+    if let (What::Api, Whom::Provider(p)) = (what, found) {
+        let asked = fleet.apis.iter().any(|a| a.provider == p);
+        let name = &fleet.providers[p.at()].name;
+        ensure!(
+            asked,
+            "`of: {of}`: nobody asks the API of {name}; give the Provider an `apiStatus`, or a described fleet `apis: true`"
+        );
+    }
+    Ok(())
+}
+
+impl Whom {
+    pub(crate) fn has_region(self, fleet: &Fleet, region: RegionIx) -> bool {
+        match self {
+            Self::Provider(p) => fleet.provider_of(region) == p,
+            Self::Region(r) => r == region,
+            Self::Everything | Self::DriverProvider => true,
+            Self::Endpoint(_) | Self::Service(..) | Self::Vantage(_) => false,
+            Self::Server | Self::OneServer(_) | Self::Driver => false,
+        }
+    }
+    pub(crate) fn has_endpoint(self, fleet: &Fleet, endpoint: EndpointIx) -> bool {
+        let of = &fleet.endpoints[endpoint.at()];
+        self == Self::Endpoint(endpoint) || self.has_service(fleet, of.service, of.region)
+    }
+    /// Whether it is about all that a service has in a region.
+    pub(crate) fn has_service(self, fleet: &Fleet, service: ServiceIx, region: RegionIx) -> bool {
+        self == Self::Service(service, region) || self.has_region(fleet, region)
+    }
+    /// A provider, a region, or one service there.
+    pub(crate) fn is_place(self) -> bool {
+        matches!(self, Self::Provider(_) | Self::Region(_) | Self::Service(..))
+    }
+    /// Process numbers: vantages by their index, then the servers, which stand at these places.
+    pub(crate) fn has_process(self, fleet: &Fleet, servers: &[RegionIx], process: usize) -> bool {
+        let server = process.checked_sub(fleet.vantages.len());
+        match self {
+            Self::Vantage(v) => v.at() == process,
+            Self::Server | Self::Driver => server.is_some(),
+            Self::OneServer(one) => server == Some(one),
+            Self::Everything => true,
+            Self::Provider(_) | Self::Region(_) | Self::DriverProvider => {
+                let place = server.map_or_else(|| fleet.vantages[process].region, |server| servers[server]);
+                self.has_region(fleet, place)
+            }
+            Self::Endpoint(_) | Self::Service(..) => false,
+        }
+    }
+    pub(crate) fn name(self, fleet: &Fleet) -> String {
+        match self {
+            Self::Provider(p) => fleet.providers[p.at()].name.to_string(),
+            Self::Region(r) => fleet.regions[r.at()].name.to_string(),
+            Self::Endpoint(e) => fleet.endpoints[e.at()].name.to_string(),
+            Self::Service(s, r) => format!("{} in {}", fleet.services[s.at()].name, fleet.regions[r.at()].name),
+            Self::Vantage(v) => fleet.vantages[v.at()].name.to_string(),
+            Self::Server => "the server".to_owned(),
+            Self::OneServer(server) => format!("server-{}", server + 1),
+            Self::Driver => "the driver".to_owned(),
+            Self::DriverProvider => "the driver's provider".to_owned(),
+            Self::Everything => "everything".to_owned(),
+        }
+    }
+}
+
+/// What a backend works on one answer, drawn for each; a fault makes it many times as long.
+pub(crate) const WORK: std::ops::Range<Nanos> = MILLI / 2..3 * MILLI;
+/// A prober that knows its target waits no longer for an answer.
+const WAITED: Nanos = 250 * MILLI;
+
+/// Whether half of the answers come too late, so many times as slow: that is down, and not gray.
+pub(crate) fn is_hanging(times: u32) -> bool {
+    (WORK.start + WORK.end) / 2 * u64::from(times) >= WAITED
+}
+
+/// What has become of the machines at a place, whatever the network does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Machine {
+    Runs,
+    /// It takes connections and does nothing.
+    Still,
+    /// Nobody listens.
+    Gone,
+}
+
+/// Whether machines run at a place that are neither probers nor backends: members of a store.
+pub(crate) fn machine(faults: &[Planned], fleet: &Fleet, place: RegionIx) -> Machine {
+    let of = |f: &Planned| match (f.fault.what, f.how) {
+        (What::Down, How::Refuse) => Machine::Gone,
+        (What::Crash, _) if f.whom == Whom::Everything => Machine::Gone,
+        (What::Down, How::Hang) => Machine::Still,
+        (What::Pause, _) if f.whom == Whom::Everything => Machine::Still,
+        _ => Machine::Runs,
+    };
+    let here = faults.iter().filter(|f| f.active && f.whom.has_region(fleet, place));
+    here.map(of).find(|m| *m != Machine::Runs).unwrap_or(Machine::Runs)
+}
+
+/// What a backend does with a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Backend {
+    /// Answers, this many times as late as usual; in so many of a million, with an error.
+    Serves {
+        times: u32,
+        errs: u32,
+    },
+    Refuses,
+    Hangs,
+    Errs,
+}
+
+/// What is true of one endpoint under these faults. A place that is cut off refuses nobody: nobody gets there.
+pub(crate) fn backend(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx, asked: Asked) -> Backend {
+    let (mut times, mut errs) = (1, 0);
+    for f in faults.iter().filter(|f| f.active && f.whom.has_endpoint(fleet, endpoint)) {
+        match (f.fault.what, f.how) {
+            (What::Down, How::Refuse | How::Any) => return Backend::Refuses,
+            (What::Down, How::Hang | How::BlackHole) => return Backend::Hangs,
+            (What::Down, How::Err) => return Backend::Errs,
+            (What::Slow, _) => times = times.max(f.fault.times),
+            (What::Errs, _) => errs = errs.max(f.fault.share.0),
+            // The user path is answered as people's own requests are.
+            (What::Lies, _) if asked == Asked::UserPath => {
+                (times, errs) = (times.max(f.fault.times), errs.max(f.fault.share.0));
+            }
+            _ => {}
+        }
+    }
+    Backend::Serves { times, errs }
+}
+
+/// What a provider's own API does with a connection. It stands outside of all regions: no other fault touches it.
+pub(crate) fn api(faults: &[Planned], provider: ProviderIx) -> Backend {
+    let here = |f: &&Planned| f.active && f.fault.what == What::Api && f.whom == Whom::Provider(provider);
+    match faults.iter().find(here).map(|f| f.how) {
+        None => Backend::Serves { times: 1, errs: 0 },
+        Some(How::Refuse | How::Any) => Backend::Refuses,
+        Some(How::Hang | How::BlackHole) => Backend::Hangs,
+        Some(How::Err) => Backend::Errs,
+    }
+}
+
+/// How many times as late as usual an endpoint answers the edges' requests.
+pub(crate) fn lateness(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx) -> u32 {
+    let late = |f: &&Planned| matches!(f.fault.what, What::Slow | What::Lies) && f.whom.has_endpoint(fleet, endpoint);
+    faults.iter().filter(|f| f.active).filter(late).map(|f| f.fault.times).max().unwrap_or(1).max(1)
+}
+
+/// The part of the requests of a group's edges that fail at an endpoint, in millionths. `fuller` says whether a
+/// fault of this number, that follows the traffic, has come to the endpoint's region.
+pub(crate) fn failing(
+    faults: &[Planned],
+    fleet: &Fleet,
+    endpoint: EndpointIx,
+    group: GroupIx,
+    fuller: impl Fn(usize) -> bool,
+) -> u32 {
+    let mut part = 0;
+    for (i, f) in faults.iter().enumerate().filter(|(_, f)| f.active) {
+        let here = f.whom.has_endpoint(fleet, endpoint);
+        part = part.max(match f.fault.what {
+            What::Down | What::Cut if here => Share::ALL,
+            // Edges stand on the larger side.
+            What::Split if f.part.contains(&fleet.endpoints[endpoint.at()].region) => Share::ALL,
+            What::Path if here && f.side == Some(Side::Group(group)) => Share::ALL,
+            What::Errs | What::Lies if here => f.fault.share.0,
+            What::Follows if here || fuller(i) => f.fault.share.0,
+            _ => 0,
+        });
+    }
+    part
+}
+
+/// Whether nobody outside is served there, for whatever reason. What a server on the smaller side of a split does not reach
+/// is not down: most of the world reaches it.
+pub(crate) fn is_down(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx) -> bool {
+    let dead = |f: &Planned| matches!(f.fault.what, What::Down | What::Cut);
+    let apart = |f: &Planned| !f.with_server && f.part.contains(&fleet.endpoints[endpoint.at()].region);
+    faults.iter().any(|f| f.active && (apart(f) || dead(f) && f.whom.has_endpoint(fleet, endpoint)))
+}

@@ -1,0 +1,190 @@
+//! The shipped scenarios about workloads.
+
+use super::world::World;
+use crate::run::on_all_cores;
+use anyhow::{Context, Result, ensure};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tidegate_domain::{Accused, Bps, Millis, Serving};
+
+/// A scenario that is written as code.
+#[derive(Debug, Clone, Copy)]
+pub struct Scenario {
+    /// For `--scenario`.
+    pub name: &'static str,
+    /// For `--list`.
+    pub about: &'static str,
+    /// Whether seeds make a difference.
+    pub seeded: bool,
+    play: fn(u64) -> Result<(World, String)>,
+}
+
+/// Every one.
+pub const SCENARIOS: [Scenario; 2] = [
+    Scenario {
+        name: "workloads",
+        about: "Outages, silent agents, drains, broken images, restarts and a narrowing hit Kubernetes workloads",
+        seeded: true,
+        play: random_faults,
+    },
+    Scenario {
+        name: "cold-12000",
+        about: "A provider with 12,000 pods dies; they start elsewhere at declared rates (simulated, not measured)",
+        seeded: false,
+        play: cold_start,
+    },
+];
+
+/// The result of one seed.
+#[derive(Debug, Clone, Default)]
+pub struct Outcome {
+    /// The seed.
+    pub seed: u64,
+    /// Broken invariants and missed expectations.
+    pub violations: Vec<String>,
+    /// The journal and the injected faults.
+    pub events: Vec<String>,
+    /// Figures worth printing; may be empty.
+    pub summary: String,
+    /// Decisions that were replayed.
+    pub replayed: usize,
+}
+
+impl Scenario {
+    /// Plays the seeds on all cores; the outcomes are in their order.
+    #[must_use]
+    pub fn run(&self, seeds: &[u64]) -> Vec<Outcome> {
+        on_all_cores(seeds, |seed| {
+            let played = (self.play)(seed).and_then(|(mut world, summary)| {
+                let replayed = world.replay()?;
+                Ok(Outcome { seed, violations: world.violations, events: world.events, summary, replayed })
+            });
+            played.unwrap_or_else(|error| Outcome {
+                seed,
+                violations: vec![format!("{error:#}")],
+                ..Outcome::default()
+            })
+        })
+    }
+}
+
+impl World {
+    /// Whether nothing is shed, and every pool has the ready pods for its load.
+    pub(super) fn serves_everything(&mut self) -> bool {
+        let Some((fleet, plan)) = self.applied.clone() else { return false };
+        let now = self.now;
+        plan.splits.iter().all(|split| split.serving == Serving::Routed { shed: Bps::ZERO })
+            && fleet.pools().all(|(pool, _)| {
+                let (placement, cluster) = (fleet.placement_of(pool), fleet.cluster_of(pool));
+                let own = plan.splits.iter().filter(|split| placement.classes.contains(&split.class));
+                let load: u64 = own.map(|split| self.sent(&fleet, split, cluster.region)).sum();
+                let ready = if self.clusters[&cluster.name].down { 0 } else { self.pods(&fleet, pool).ready(now) };
+                placement.per_pod().is_none_or(|each| u64::from(ready) * each.0 >= load * 8 / 9)
+            })
+    }
+}
+
+const STANDBY: (&str, &str) = ("scaledBy: tidegate # eu", "scaledBy: tidegate\n  standby: 50 %");
+const MINIMUM: (&str, &str) = ("scaledBy: tidegate # open", "scaledBy: tidegate\n  minReplicas: 1");
+const TWICE: (&str, &str) = ("replicas: 6,", "replicas: 6, safeToRunTwice: true,");
+const SPREAD: (&str, &str) = ("priority: 0", "priority: 0\n      providerShareMax: 60 %");
+const TIGHT: (&str, &str) = ("podsMax: 200", "podsMax: 50");
+const NARROWED: (&str, &str) = ("permitted: [anywhere]", "permitted: [DE, NL]");
+
+fn random_faults(seed: u64) -> Result<(World, String)> {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut edits: Vec<_> = [STANDBY, MINIMUM, TWICE, SPREAD, TIGHT].into_iter().filter(|_| rng.random()).collect();
+    let mut world = World::new(&edits)?;
+    world.record(&format!("FLEET {edits:?}"));
+    world.run(20);
+    let providers = ["aws", "azure", "gcp"];
+    for _ in 0..10 {
+        let (provider, on) = (providers[rng.random_range(0..3)], rng.random_bool(0.6));
+        let (nth, fault) = (rng.random_range(0..world.clusters.len()), rng.random_range(0..9));
+        let (name, cluster) = world.clusters.iter_mut().nth(nth).context("the fleet has no cluster")?;
+        let name = name.clone();
+        match fault {
+            0 => cluster.agent_down = on,
+            1 => cluster.deployments.values_mut().for_each(|deployment| deployment.broken_image = on),
+            2 => cluster.deployments.values_mut().for_each(|deployment| deployment.readiness_lost = on),
+            3 => providers.iter().for_each(|each| world.set_provider_down(each, on && *each == provider)),
+            // A refusal is an answer too.
+            4 if on => _ = world.drain(provider),
+            4 => _ = world.restore(provider),
+            5 => world.restart_server()?,
+            6 => world.proxies_report = !on,
+            7 if world.proxies_report => world.demand_percent = rng.random_range(50..=world.demand_percent),
+            8 if !edits.contains(&NARROWED) => {
+                edits.push(NARROWED);
+                world.reconfigure(&edits)?;
+            }
+            _ => {}
+        }
+        let kinds = [
+            "silent agent",
+            "broken image",
+            "readiness lost",
+            "outage",
+            "drain",
+            "restart",
+            "silent proxies",
+            "demand",
+            "narrowing",
+        ];
+        world.record(&format!("FAULT {} {on} ({name} or {provider})", kinds[fault]));
+        world.run(rng.random_range(1..45));
+    }
+    world.record("FAULT none any more");
+    world.proxies_report = true;
+    for cluster in world.clusters.values_mut() {
+        (cluster.down, cluster.agent_down) = (false, false);
+        for deployment in cluster.deployments.values_mut() {
+            (deployment.broken_image, deployment.readiness_lost) = (false, false);
+            deployment.pods.retain(|ready_at| *ready_at != u64::MAX);
+        }
+    }
+    providers.iter().for_each(|provider| _ = world.restore(provider));
+    let settled = |world: &mut World| {
+        let model = world.model();
+        let steady = model.report.pools.iter().all(|pool| matches!(pool.status.as_str(), "steady" | "forbidden"));
+        steady && model.alarms.is_empty() && world.serves_everything()
+    };
+    if world.run_until(900, settled).is_none() {
+        let model = world.model();
+        world
+            .violations
+            .push(format!("not settled 15 min after the last fault: {:?} {:?}", model.report.pools, model.alarms));
+    }
+    Ok((world, String::new()))
+}
+
+/// Compares the simulated time with the estimate of `config check`, at Kubernetes' default rate and at a high one.
+fn cold_start(_: u64) -> Result<(World, String)> {
+    let (mut lines, mut last) = (Vec::new(), None);
+    for rate in [20, 400] {
+        let cluster = format!("podsMax: 15000, startRate: {rate}/s");
+        let mut world =
+            World::new(&[("podsMax: 200, startRate: 20/s", &cluster), ("edge: 400 rps", "edge: 120000 rps")])?;
+        world.run_until(900, World::serves_everything).context("the first pods did not start")?;
+        let model = world.model();
+        let aws = model.fleet.providers.iter().position(|p| p.name.as_str() == "aws").context("no aws")?;
+        let loss = tidegate_planner::contingencies(&model.fleet, &model.mask, &[vec![Accused::Provider(aws.into())]]);
+        let start = loss.iter().flat_map(|loss| &loss.starts).max_by_key(|start| start.pods).context("no estimate")?;
+        world.set_provider_down("aws", true);
+        let took = world.run_until(900, World::serves_everything).context("the pods did not start elsewhere")?;
+        ensure!(
+            took.abs_diff(start.takes.0) * 10 <= took,
+            "the estimate of {} is more than 10 % off {}",
+            start.takes,
+            Millis(took)
+        );
+        ensure!(world.violations.is_empty(), "{:?}", world.violations);
+        let (pods, estimate) = (start.pods, start.takes.0 / 1_000);
+        lines.push(format!(
+            "simulated: {pods} pods at {rate}/s serve {} s after the outage; estimated {estimate} s",
+            took / 1_000
+        ));
+        last = Some(world);
+    }
+    Ok((last.context("nothing was played")?, lines.join("\n")))
+}

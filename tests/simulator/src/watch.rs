@@ -1,0 +1,732 @@
+//! What is true, held against what is said: false verdicts, wrong downs, late ones, and the invariants at every step.
+//!
+//! Owns the counting. Refuses to steer: nothing here changes the run.
+
+use crate::apis::Apis;
+use crate::check::limits::{within_limits, within_shares};
+use crate::check::paced::{Kinds, Paced};
+use crate::check::{self, Evidence, Stamp};
+use crate::driving::Terms;
+use crate::edges::Requests;
+use crate::faults::{self, Planned, Whom};
+use crate::findings::Findings;
+use crate::lighter::{Lighter, carried};
+use crate::recovery::Recovery;
+use crate::run::moment;
+use crate::scenario::{Expect, How, Scenario, What};
+use crate::units::{MILLI, Nanos, SECOND, Share};
+use crate::world::World;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use tidegate_controller::ReportIn;
+use tidegate_domain::{
+    Accused, Alarm, ClassIx, CutOff, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, Name, PathFrom,
+    Plan, ProviderIx, RegionIx, Revision, State, VantageReport, Verdict,
+};
+use tidegate_store::record::MoveSummary;
+
+/// A verdict may lag behind the truth by so much: the time until a repaired place is called well again.
+const LAG: Nanos = 15 * SECOND;
+/// A verdict is told so long after it was made, at most: the write of its decision lies between.
+const TOLD_WITHIN: Millis = Millis(100);
+/// The same where the write goes over a network: a loop that has no answer judges anew after two seconds.
+const TOLD_WITHIN_AMONG: Millis = Millis(2_500);
+/// Violations that are kept in words.
+const KEPT: usize = 20;
+
+/// Whether something is so.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Spell {
+    so: bool,
+    /// When it last ceased to be.
+    ceased: Option<Nanos>,
+}
+impl Spell {
+    pub(crate) fn turn(&mut self, so: bool, now: Nanos) {
+        if self.so && !so {
+            self.ceased = Some(now);
+        }
+        self.so = so;
+    }
+    /// Whether it is, or was until lately.
+    pub(crate) fn was(self, now: Nanos) -> bool {
+        self.so || self.ceased.is_some_and(|at| now < at + LAG)
+    }
+}
+
+/// The truth about one endpoint.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Truth {
+    /// Anything but well.
+    bad: Spell,
+    /// Not served at all, or half of its requests fail or are answered too late: more than gray.
+    pub(crate) dead: Spell,
+}
+
+/// A loss that must be found.
+#[derive(Debug, Clone)]
+pub(crate) struct Loss {
+    whom: Whom,
+    from: Nanos,
+    to: Nanos,
+    /// Whether a verdict is due: the probers see nothing where only requests fail.
+    told: bool,
+    pub(crate) verdict: Option<Nanos>,
+    pub(crate) moved: Option<Nanos>,
+    /// For how long of it, before the weight was gone, no server could act, or none knew of it.
+    unserved: Nanos,
+}
+
+/// For how long something was so, and after how long that was found; none: not while it lasted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lasted {
+    /// Nanoseconds.
+    pub lasted: Nanos,
+    /// Nanoseconds from the beginning.
+    pub found: Option<Nanos>,
+}
+impl Lasted {
+    /// Whether it was so for that long and not found by then.
+    pub(crate) fn is_late(&self, limit: Nanos) -> bool {
+        self.lasted >= limit && self.found.is_none_or(|after| after > limit)
+    }
+}
+
+/// A killed prober, and who has noticed.
+#[derive(Debug, Clone)]
+struct Death {
+    process: usize,
+    from: Nanos,
+    to: Nanos,
+    /// The members that no fault touches meanwhile: they must know.
+    by: Vec<usize>,
+    seen: BTreeMap<usize, Nanos>,
+}
+
+/// What one server knows and has said.
+#[derive(Debug, Default)]
+pub(crate) struct Ear {
+    told: BTreeMap<Accused, Health>,
+    /// As it holds them to be.
+    cut_off: Vec<CutOff>,
+    /// The newest report per vantage as it got it, and what each replaced, the newest last.
+    seen: Vec<Option<VantageReport>>,
+    undo: VecDeque<(Mono, usize, Option<VantageReport>)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Watch {
+    expect: Expect,
+    /// Moves and verdicts before this belong to the start.
+    settled: Nanos,
+    end: Nanos,
+    truth: Vec<Truth>,
+    /// Until when a process is not judged as a healthy one.
+    pub(crate) unwell: Vec<Nanos>,
+    /// By server, and where each stands.
+    ears: Vec<Ear>,
+    places: Vec<RegionIx>,
+    pub(crate) terms: Terms,
+    /// What edges use, where there are several servers.
+    pub(crate) in_use: Vec<Arc<Plan>>,
+    /// Something was wrong with a place, or with the ways there.
+    touched: bool,
+    pub(crate) plan: Option<Arc<Plan>>,
+    pub(crate) lighter: Lighter,
+    pub(crate) apis: Apis,
+    pub(crate) findings: Findings,
+    pub(crate) recovery: Recovery,
+    pub(crate) requests: Requests,
+    pub(crate) published: Option<Stamp>,
+    pub(crate) paced: Paced,
+    pub(crate) losses: Vec<Loss>,
+    deaths: Vec<Death>,
+    /// Moments at which a split was healed, and when everybody had everybody again.
+    pub(crate) heals: Vec<(Nanos, Option<Nanos>)>,
+    pub(crate) verdicts: u64,
+    pub(crate) false_at_start: u64,
+    pub(crate) false_verdicts: u64,
+    pub(crate) false_region_verdicts: u64,
+    /// Of the false ones, those that were true once, or said less than down, and stood long after the repair.
+    pub(crate) outlived: u64,
+    pub(crate) false_member_downs: u64,
+    /// Down verdicts on endpoints that were only gray: no part of the false ones.
+    pub(crate) gray_downs: u64,
+    /// Down verdicts of any kind.
+    pub(crate) downs: u64,
+    pub(crate) moves: u64,
+    /// Of these, the ones before anything was wrong with any place.
+    pub(crate) needless: u64,
+    pub(crate) faults: Vec<String>,
+    pub(crate) more: u64,
+}
+
+/// Whether a fault takes a process out of the healthy ones.
+pub(crate) fn hinders(f: &Planned, fleet: &Fleet, servers: &[RegionIx], process: usize) -> bool {
+    // Members on two sides of a split, or of a lost path, have no path to each other.
+    let beside = match fleet.vantages.get(process) {
+        Some(vantage) => f.side.is_some_and(|s| s.has_region(fleet, vantage.region)),
+        None => f.touches(fleet, servers[process - fleet.vantages.len()]),
+    };
+    let hit = f.whom.has_process(fleet, servers, process) || beside || f.fault.what == What::Split;
+    let own = matches!(
+        f.fault.what,
+        What::Crash
+            | What::Pause
+            | What::Mute
+            | What::Deaf
+            | What::GossipCut
+            | What::Lossy
+            | What::Cut
+            | What::Split
+            | What::Path
+    );
+    hit && (own || (f.fault.what == What::Down && f.how != How::Err))
+}
+
+/// What a fault takes away that must be found, in a run that lasts until `end`.
+fn loss(f: &Planned, end: Nanos) -> Option<Loss> {
+    let liar = f.fault.what == What::Lies && f.fault.share.0 >= Share::ALL / 2;
+    let lost = f.whom.is_place() && (liar || matches!(f.fault.what, What::Down | What::Cut));
+    let (from, to, told) = (f.begins, f.ends.min(end), f.fault.what != What::Lies);
+    lost.then_some(Loss { whom: f.whom, from, to, told, verdict: None, moved: None, unserved: 0 })
+}
+
+impl Watch {
+    /// `servers` is where each server stands.
+    pub(crate) fn new(scenario: &Scenario, fleet: &Fleet, servers: &[RegionIx], all: &[Planned]) -> Self {
+        let end = scenario.spec.lasts.0;
+        let settled = scenario.spec.settles.map_or(faults::SETTLE, |s| s.0);
+        let members = fleet.vantages.len() + if scenario.spec.gossip_only { 0 } else { servers.len() };
+        let dead = |f: &&Planned| matches!((f.fault.what, f.whom), (What::Crash, Whom::Vantage(_)));
+        let death = |f: &Planned| {
+            let process = if let Whom::Vantage(v) = f.whom { v.at() } else { 0 };
+            let to = if f.ends > f.begins { f.ends } else { end };
+            let over = |g: &Planned| if g.ends > g.begins { g.ends + LAG } else { end };
+            let touched =
+                |p: usize| all.iter().any(|g| hinders(g, fleet, servers, p) && g.begins <= to && over(g) >= f.begins);
+            let by = (0..members).filter(|p| !touched(*p)).collect();
+            Death { process, from: f.begins, to, by, seen: BTreeMap::new() }
+        };
+        let ear = |_| Ear { seen: vec![None; fleet.vantages.len()], ..Ear::default() };
+        Self {
+            expect: scenario.spec.expect.clone(),
+            settled,
+            end,
+            truth: vec![Truth::default(); fleet.endpoints.len()],
+            unwell: vec![0; fleet.vantages.len() + servers.len()],
+            ears: servers.iter().map(ear).collect(),
+            places: servers.to_vec(),
+            terms: Terms::default(),
+            in_use: Vec::new(),
+            touched: false,
+            plan: None,
+            lighter: Lighter::new(all, end),
+            apis: Apis::new(fleet, all, end),
+            findings: Findings::new(fleet, servers.len()),
+            recovery: Recovery::new(fleet, servers.len(), settled, end),
+            requests: Requests::default(),
+            published: None,
+            paced: Paced::default(),
+            losses: all.iter().filter_map(|f| loss(f, end)).collect(),
+            deaths: all.iter().filter(dead).map(death).collect(),
+            heals: Vec::new(),
+            verdicts: 0,
+            false_at_start: 0,
+            false_verdicts: 0,
+            false_region_verdicts: 0,
+            outlived: 0,
+            false_member_downs: 0,
+            gray_downs: 0,
+            downs: 0,
+            moves: 0,
+            needless: 0,
+            faults: Vec::new(),
+            more: 0,
+        }
+    }
+
+    /// It is known only now what a fault takes away.
+    pub(crate) fn lose(&mut self, planned: &Planned) {
+        self.losses.extend(loss(planned, self.end));
+    }
+
+    /// Something that may never be.
+    pub(crate) fn fault(&mut self, at: Nanos, what: &str) {
+        if self.faults.len() < KEPT {
+            self.faults.push(format!("{}: {what}", moment(at)));
+        } else {
+            self.more += 1;
+        }
+    }
+
+    /// Faults began or ended.
+    pub(crate) fn truth(&mut self, now: Nanos, fleet: &Fleet, all: &[Planned]) {
+        for (e, truth) in self.truth.iter_mut().enumerate() {
+            let endpoint = EndpointIx::from(e);
+            let ill = |f: &Planned| {
+                f.active
+                    && (f.fault.what == What::Follows
+                        || matches!(f.fault.what, What::Slow | What::Errs | What::Lies)
+                            && f.whom.has_endpoint(fleet, endpoint))
+            };
+            let down = faults::is_down(all, fleet, endpoint);
+            let half = |f: &Planned| match f.fault.what {
+                What::Slow => ill(f) && faults::is_hanging(f.fault.times),
+                _ => ill(f) && f.fault.share.0 >= Share::ALL / 2,
+            };
+            truth.bad.turn(down || all.iter().any(ill), now);
+            truth.dead.turn(down || all.iter().any(half), now);
+        }
+        let of_places = |f: &Planned| matches!(f.fault.what, What::Cut | What::Split | What::Path | What::Api);
+        self.recovery.turn(fleet, &self.places, (all, self.plan.as_deref()), now);
+        self.touched |= self.truth.iter().any(|t| t.bad.so) || all.iter().any(|f| f.active && of_places(f));
+        if let Some(plan) = self.plan.clone() {
+            self.lighter.look(fleet, &plan, now);
+        }
+        for (process, until) in self.unwell.iter_mut().enumerate() {
+            let until_of = |f: &Planned| {
+                let over = if f.ends > f.begins { f.ends } else { Nanos::MAX / 2 };
+                (f.begins <= now && hinders(f, fleet, &self.places, process)).then_some(over + LAG)
+            };
+            *until = all.iter().filter_map(until_of).fold(*until, Nanos::max);
+        }
+    }
+
+    pub(crate) fn region_was(&self, fleet: &Fleet, region: RegionIx, now: Nanos, what: fn(&Truth) -> Spell) -> bool {
+        let of: Vec<usize> = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region).collect();
+        let bad = of.iter().filter(|e| what(&self.truth[**e]).was(now)).count();
+        !of.is_empty() && bad * 10 >= of.len() * 6
+    }
+    fn provider_was(&self, fleet: &Fleet, provider: ProviderIx, now: Nanos, what: fn(&Truth) -> Spell) -> bool {
+        let serving: BTreeSet<RegionIx> =
+            fleet.endpoints.iter().map(|e| e.region).filter(|r| fleet.provider_of(*r) == provider).collect();
+        let bad = serving.iter().filter(|r| self.region_was(fleet, **r, now, what)).count();
+        bad >= 2 || (bad > 0 && bad == serving.len())
+    }
+
+    /// Whether what is accused is `what`, or was until lately, by itself or by the place that it stands in.
+    fn is_true(&self, fleet: &Fleet, accused: Accused, now: Nanos, what: fn(&Truth) -> Spell) -> bool {
+        let region = |r: RegionIx| {
+            self.region_was(fleet, r, now, what) || self.provider_was(fleet, fleet.provider_of(r), now, what)
+        };
+        match accused {
+            Accused::Provider(p) => self.provider_was(fleet, p, now, what),
+            Accused::Region(r) => region(r),
+            Accused::Endpoint(e) => what(&self.truth[e.at()]).was(now) || region(fleet.endpoints[e.at()].region),
+        }
+    }
+
+    fn told_within(&self) -> Millis {
+        if self.ears.len() > 1 { TOLD_WITHIN_AMONG } else { TOLD_WITHIN }
+    }
+
+    /// A server starts: it knows nothing of what the process before it had heard.
+    pub(crate) fn begun(&mut self, server: usize) {
+        if let Some(ear) = self.ears.get_mut(server) {
+            *ear = Ear { seen: vec![None; ear.seen.len()], ..Ear::default() };
+        }
+    }
+
+    /// A report reached a server.
+    pub(crate) fn reported(&mut self, fleet: &Fleet, server: usize, report: &ReportIn, arrived: Mono) {
+        let Some(v) = fleet.vantages.iter().position(|v| v.name.as_str() == report.vantage) else { return };
+        let revision = if report.revision == fleet.revision.short() { fleet.revision } else { Revision::default() };
+        let new = VantageReport {
+            vantage: v.into(),
+            incarnation: report.incarnation,
+            sequence: report.sequence,
+            revision,
+            arrived,
+            own: report.own,
+            targets: report.targets.clone(),
+            rtt: report.rtt.clone(),
+            causes: report.causes.clone(),
+        };
+        let newer = |held: &VantageReport| (held.incarnation, held.sequence) < (new.incarnation, new.sequence);
+        let (within, ear) = (self.told_within(), &mut self.ears[server]);
+        if ear.seen[v].as_ref().is_none_or(newer) {
+            ear.undo.push_back((arrived, v, ear.seen[v].replace(new)));
+        }
+        while ear.undo.front().is_some_and(|(at, ..)| *at + within < arrived) {
+            ear.undo.pop_front();
+        }
+    }
+
+    /// I15, on what the server had when it judged: a verdict that comes with a move is told when the move is kept. Between
+    /// the two reports came in, and others grew stale: every moment at which one did is tried, by the server's clock.
+    fn by_the_rule(&self, fleet: &Fleet, ear: &Ear, verdict: &Verdict, at: (Mono, Nanos)) -> Result<(), String> {
+        let (cut_off, (told, now)) = (ear.cut_off.as_slice(), at);
+        let failing = self.requests.failing(now);
+        let of = |reports: &[Option<VantageReport>], now: Mono| {
+            check::by_the_rule(fleet, verdict, Evidence { reports, now, failing: &failing, cut_off })
+        };
+        let stale = |r: &VantageReport| Mono((r.arrived + fleet.rules.report_fresh).0 + 1);
+        let held = ear.seen.iter().chain(ear.undo.iter().map(|(_, _, before)| before)).flatten();
+        let since = Mono(told.0.saturating_sub(self.told_within().0 * MILLI));
+        let mut moments: BTreeSet<Mono> = held.map(stale).chain(ear.undo.iter().map(|(at, ..)| *at)).collect();
+        moments.extend([since, told]);
+        let mut reports = ear.seen.clone();
+        let mut undo = ear.undo.iter().rev().peekable();
+        let mut said = Ok(());
+        for at in moments.range(since..=told).rev() {
+            said = of(&reports, *at);
+            while let Some((_, v, before)) = undo.next_if(|(came, ..)| said.is_err() && came >= at) {
+                reports[*v].clone_from(before);
+                said = of(&reports, *at);
+            }
+            if said.is_ok() {
+                break;
+            }
+        }
+        said
+    }
+
+    /// Takes a verdict of a server, told at a moment by its clock; whether it says of something well that it is down.
+    pub(crate) fn verdict(&mut self, fleet: &Fleet, server: usize, verdict: &Verdict, at: (Mono, Nanos)) -> bool {
+        let (_, now) = at;
+        self.verdicts += 1;
+        if let Err(fault) = self.by_the_rule(fleet, &self.ears[server], verdict, at) {
+            self.fault(now, &fault);
+        }
+        if verdict.health != Health::Down {
+            return false;
+        }
+        self.downs += 1;
+        for loss in self.losses.iter_mut().filter(|l| l.verdict.is_none() && (l.from..=l.to).contains(&now)) {
+            let found = match (loss.whom, verdict.accused) {
+                (Whom::Provider(p), Accused::Provider(q)) => p == q,
+                (Whom::Region(r), Accused::Region(q)) => r == q,
+                (Whom::Region(r), Accused::Provider(q)) => fleet.provider_of(r) == q,
+                (Whom::Service(..), Accused::Endpoint(e)) => loss.whom.has_endpoint(fleet, e),
+                _ => false,
+            };
+            if found {
+                loss.verdict = Some(now);
+            }
+        }
+        self.is_false(fleet, verdict.accused, now)
+    }
+
+    /// Whether a Down verdict that is told now is on what is not down. Counts it.
+    fn is_false(&mut self, fleet: &Fleet, accused: Accused, now: Nanos) -> bool {
+        if self.is_true(fleet, accused, now, |t| t.dead) {
+            return false;
+        }
+        let gray = self.is_true(fleet, accused, now, |t| t.bad);
+        let endpoint = if let Accused::Endpoint(e) = accused { Some(e) } else { None };
+        // Near half of all, the edges may see more than half fail.
+        let edges_say = endpoint.is_some_and(|e| {
+            let (of, failing) = (&fleet.endpoints[e.at()], self.requests.failing(now));
+            [None, Some(e)].iter().any(|part| failing.contains(&(of.service, of.region, *part)))
+        });
+        if gray && edges_say {
+            return false;
+        }
+        match endpoint {
+            _ if now < self.settled => self.false_at_start += 1,
+            Some(_) if gray => self.gray_downs += 1,
+            _ => self.count_false(accused),
+        }
+        true
+    }
+
+    pub(crate) fn count_false(&mut self, accused: Accused) {
+        self.false_verdicts += 1;
+        self.false_region_verdicts += u64::from(!matches!(accused, Accused::Endpoint(_)));
+    }
+
+    pub(crate) fn plan(&mut self, fleet: &Fleet, plan: &Arc<Plan>, now: Nanos) {
+        let weights = |p: &Plan| p.splits.iter().map(|s| (s.serving, s.weights.clone())).collect::<Vec<_>>();
+        if let Some(before) = self.plan.clone() {
+            if let Err(fault) = check::routes_stay(fleet, &before, plan) {
+                self.fault(now, &fault);
+            }
+            let moves = u64::from(now >= self.settled && weights(&before) != weights(plan));
+            self.moves += moves;
+            self.needless += if self.touched { 0 } else { moves };
+        }
+        self.plan = Some(Arc::clone(plan));
+        self.lighter.look(fleet, plan, now);
+        self.mark_moved(fleet, now);
+    }
+
+    /// For so long no server could act: edges keep what they have.
+    pub(crate) fn excuse(&mut self, nobody: Nanos, now: Nanos) {
+        for loss in self.losses.iter_mut().filter(|l| l.moved.is_none() && (l.from..=l.to).contains(&now)) {
+            loss.unserved += nobody.min(now - loss.from);
+        }
+    }
+
+    /// A loss without weight on it is moved away from; of several servers, at every edge.
+    pub(crate) fn mark_moved(&mut self, fleet: &Fleet, now: Nanos) {
+        let plans = if self.in_use.is_empty() { self.plan.as_slice() } else { self.in_use.as_slice() };
+        let carries = |whom: Whom| plans.iter().any(|plan| carried(fleet, plan, whom, None) > 0);
+        if plans.is_empty() {
+            return;
+        }
+        for loss in self.losses.iter_mut().filter(|l| l.moved.is_none() && (l.from..=l.to).contains(&now)) {
+            if !carries(loss.whom) {
+                loss.moved = Some(now);
+            }
+        }
+    }
+
+    /// Of each loss, how long it lasted and after how long its verdict came.
+    pub(crate) fn losses(&self) -> Vec<Lasted> {
+        let of = |l: &Loss| Lasted { lasted: l.to.saturating_sub(l.from), found: l.verdict.map(|at| at - l.from) };
+        self.losses.iter().filter(|l| l.told).map(of).collect()
+    }
+
+    /// Of all that must be left, how long it was lost and after how long it carried nothing.
+    pub(crate) fn lasted(&self) -> Vec<Lasted> {
+        let of = |l: &Loss| Lasted { lasted: l.to.saturating_sub(l.from), found: l.moved.map(|at| at - l.from) };
+        self.losses.iter().map(of).collect()
+    }
+
+    /// Of each split, how long the run went on after it, and after how long every member had every other.
+    pub(crate) fn healed(&self) -> Vec<Lasted> {
+        let of = |(healed, met): &(Nanos, Option<Nanos>)| Lasted {
+            lasted: self.end.saturating_sub(*healed),
+            found: met.map(|at| at - healed),
+        };
+        self.heals.iter().map(of).collect()
+    }
+
+    /// Of each killed prober, how long it was dead and after how long every member knew that no fault touched meanwhile.
+    pub(crate) fn deaths(&self) -> Vec<Lasted> {
+        let of = |d: &Death| {
+            let seen: Option<Vec<Nanos>> = d.by.iter().map(|p| d.seen.get(p).map(|at| at - d.from)).collect();
+            Lasted { lasted: d.to.saturating_sub(d.from), found: seen.and_then(|s| s.into_iter().max()) }
+        };
+        self.deaths.iter().filter(|d| !d.by.is_empty()).map(of).collect()
+    }
+
+    /// What does not meet the expectations, in sentences.
+    pub(crate) fn unmet(&self, fleet: &Fleet, renewals: u64) -> Vec<String> {
+        let e = &self.expect;
+        let mut out = Vec::new();
+        let mut most = |limit: Option<u64>, got: u64, what: &str| {
+            if let Some(limit) = limit.filter(|l| got > *l) {
+                out.push(format!("{got} {what}, expected at most {limit}"));
+            }
+        };
+        let too_gray = self.gray_downs.saturating_sub(e.gray_downs.unwrap_or(0));
+        let outlived = format!("verdicts on what was not so, {} of them long after the repair", self.outlived);
+        let what = if self.outlived > 0 { &outlived } else { "Down verdicts on what was not down" };
+        most(e.false_verdicts, self.false_verdicts + too_gray, what);
+        most(e.false_region_verdicts, self.false_region_verdicts, "of them on regions or providers");
+        most(e.false_findings, self.findings.wrong, "findings of paths, gossip or probers that were well");
+        most(e.downs, self.downs, "Down verdicts");
+        most(e.false_member_downs, self.false_member_downs, "times a well member was called down by a well one");
+        most(e.renewals, renewals, "members came back under a new generation");
+        most(e.moves, self.moves, "moves");
+        most(e.needless_moves, self.needless, "moves before anything was wrong with any place");
+        for loss in &self.losses {
+            let mut late = |limit: Option<Nanos>, got: Option<Nanos>, what: &str| {
+                let Some(limit) = limit.filter(|l| loss.to - loss.from.min(loss.to) >= *l) else { return };
+                if got.is_none_or(|at| at - loss.from > limit) {
+                    let name = loss.whom.name(fleet);
+                    let after = got.map_or("never".to_owned(), |at| format!("{} ms", (at - loss.from) / MILLI));
+                    out.push(format!(
+                        "{name}, lost at {} s: {what} {after}, expected within {} ms",
+                        loss.from / SECOND,
+                        limit / MILLI
+                    ));
+                }
+            };
+            late(e.verdict_within.map(|l| l.0).filter(|_| loss.told), loss.verdict, "its verdict came after");
+            let served = loss.moved.map(|at| at - loss.unserved);
+            // Weight that never went is late only if a server could act for that long before the loss ended.
+            let had_time =
+                |limit: &Nanos| served.is_some() || loss.to.saturating_sub(loss.from + loss.unserved) >= *limit;
+            late(
+                e.moved_within.map(|l| l.0).filter(had_time),
+                served,
+                "with a server that could act its weight was gone after",
+            );
+        }
+        if let Some(limit) = e.member_down_within {
+            let late = |l: &Lasted| l.lasted >= limit.0 && l.found.is_none_or(|after| after > limit.0);
+            let judged = self.deaths.iter().filter(|d| !d.by.is_empty());
+            for (death, _) in judged.zip(self.deaths()).filter(|(_, l)| late(l)) {
+                let (name, at) = (&fleet.vantages[death.process].name, death.from / SECOND);
+                let ms = limit.0 / MILLI;
+                out.push(format!("`{name}`, killed at {at} s, was not down within {ms} ms for every member"));
+            }
+        }
+        out.extend(e.driven_within.iter().flat_map(|limit| self.terms.unmet(limit.0)));
+        out.extend(self.lighter.unmet(fleet, e));
+        out.extend(self.apis.unmet(fleet, e));
+        out.extend(self.recovery.unmet(fleet, e));
+        if let Some(limit) = e.converged_within {
+            for ((healed, met), _) in self.heals.iter().zip(self.healed()).filter(|(_, l)| l.is_late(limit.0)) {
+                let after = met.map_or("never".to_owned(), |at| format!("{} ms later", (at - healed) / MILLI));
+                let (at, ms) = (healed / SECOND, limit.0 / MILLI);
+                out.push(format!("healed at {at} s, every member had every other {after}, expected within {ms} ms"));
+            }
+        }
+        out
+    }
+}
+
+/// Whether a split could be served there at once: nothing there is ill in any way, and it is not just coming back.
+fn is_open(fleet: &Fleet, state: &State, class: ClassIx, group: GroupIx, region: RegionIx) -> bool {
+    let service = fleet.classes[class.at()].service;
+    let mut own =
+        fleet.endpoints.iter().zip(&state.endpoints).filter(|(e, _)| (e.service, e.region) == (service, region));
+    let provider = fleet.provider_of(region);
+    let ill = state.returning.contains(&region)
+        || state.apis.iter().any(|a| a.provider == provider)
+        || state.blamed.iter().any(|b| (b.service, b.region) == (service, region))
+        || state.paths.iter().any(|p| p.to == region && p.from == PathFrom::Group(group));
+    let all = fleet.endpoints.iter().any(|e| (e.service, e.region) == (service, region));
+    fleet.permits(class, region) && all && !ill && own.all(|(_, h)| h.health == Health::Healthy)
+}
+
+impl World {
+    /// A member says of another that there is a path to it, or none.
+    pub(crate) fn member(&mut self, by: usize, name: &Name, up: bool) {
+        let of = self.process_called(name);
+        self.trace.event(self.now, if up { "up" } else { "gone" }, by, name.as_str().as_bytes());
+        if up {
+            return;
+        }
+        let now = self.now;
+        for death in self.watch.deaths.iter_mut().filter(|d| d.process == of && (d.from..=d.to).contains(&now)) {
+            death.seen.entry(by).or_insert(now);
+        }
+        let well = |p: usize| self.watch.unwell[p] <= now;
+        if well(by) && well(of) {
+            self.watch.false_member_downs += 1;
+            self.trace.note(now, || format!("FALSE member {name} called down by process {by}"));
+        }
+    }
+
+    fn process_called(&self, name: &Name) -> usize {
+        let vantage = self.fleet.vantages.iter().position(|v| v.name == *name);
+        let number = || name.as_str().strip_prefix("server-")?.parse::<usize>().ok()?.checked_sub(1);
+        vantage.unwrap_or_else(|| self.server_at() + number().unwrap_or(0))
+    }
+
+    /// The only server publishes.
+    pub(crate) fn published(&mut self, plan: &Arc<Plan>, generation: u64, decision: u64) {
+        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
+        let Some(model) = self.servers[0].controller.model() else { return };
+        let alarms: Vec<_> = model.alarms.iter().map(|a| a.alarm.clone()).collect();
+        let committed = self.shelf.committed().ok().flatten();
+        let (start, decided) = (self.life(self.server_at()), committed.as_ref().map_or(0, |c| c.term));
+        let stamp = Stamp { generation, term: model.term, decided, start };
+        let checks = [
+            check::rises(self.watch.published, stamp),
+            check::permitted(&fleet, plan),
+            within_limits(&fleet, plan, &alarms),
+            check::is_committed(committed.as_ref(), generation, plan),
+        ];
+        for fault in checks.into_iter().filter_map(Result::err) {
+            self.watch.fault(now, &fault);
+        }
+        // A server that starts publishes what stood before: no decision anew.
+        if self.watch.published.is_some_and(|last| last.generation < generation) {
+            self.decided(plan, decision);
+        }
+        self.watch.published = Some(stamp);
+        self.watch.plan(&fleet, plan, now);
+    }
+
+    /// I8 of classes, I9, I10, I13 and I16, on what the decision was made of. The alarms that came of it.
+    pub(crate) fn decided(&mut self, plan: &Arc<Plan>, decision: u64) -> Vec<Alarm> {
+        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
+        let (decision, input) = match self.shelf.decided(decision) {
+            Ok(Some(found)) => found,
+            Ok(None) => {
+                self.watch.fault(now, &format!("I12: decision {decision} is not kept"));
+                return Vec::new();
+            }
+            Err(error) => {
+                self.watch.fault(now, &format!("I12: decision {decision}: {error:#}"));
+                return Vec::new();
+            }
+        };
+        let CycleOutput { state: found, report, .. } = tidegate_planner::cycle(&input);
+        let Some(before) = self.watch.plan.clone() else { return report.alarms };
+        let classes: BTreeMap<String, ClassIx> =
+            (0..fleet.classes.len()).map(ClassIx::from).map(|c| (fleet.class_name(c), c)).collect();
+        let kind = |m: &MoveSummary| Some(((*classes.get(&m.class)?, fleet.group(&m.group)?), m.kind));
+        let kinds: Kinds = decision.moves.iter().filter_map(kind).collect();
+        let open = |c, g, r| [&input.state, &found].into_iter().all(|s| is_open(&fleet, s, c, g, r));
+        if let Err(fault) = within_shares(&fleet, &before, plan, open) {
+            self.watch.fault(now, &fault);
+        }
+        if let Err(faults) = self.watch.paced.decided(&input, &found, (&before, plan), &kinds) {
+            faults.iter().for_each(|fault| self.watch.fault(now, fault));
+        }
+        report.alarms
+    }
+
+    /// A verdict of a server changed: its newest picture is held against the truth.
+    pub(crate) fn verdicts(&mut self, server: usize) {
+        let Some(model) = self.servers[server].controller.model() else { return };
+        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
+        let mono = self.server_now(server).mono;
+        self.watch.ears[server].cut_off.clone_from(&model.state.cut_off);
+        for verdict in model.verdicts.iter() {
+            let before = self.watch.ears[server].told.insert(verdict.accused, verdict.health);
+            if before != Some(verdict.health) && self.watch.verdict(&fleet, server, verdict, (mono, now)) {
+                self.watch.recovery.counted(server, verdict.accused, now);
+                self.trace.note(now, || format!("FALSE verdict: {} is well", fleet.accused_name(verdict.accused)));
+            }
+        }
+        self.recover();
+    }
+
+    /// Once a second: what has come true without news, and the dense line.
+    pub(crate) fn second(&mut self) {
+        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
+        self.watch.mark_moved(&fleet, now);
+        self.recover();
+        let mut probers: String = (0..fleet.vantages.len()).map(|p| self.sign(p)).collect();
+        if self.several() {
+            probers.push(' ');
+            probers.extend((self.server_at()..self.processes.len()).map(|p| self.sign(p)));
+        }
+        let regions: String = (0..fleet.regions.len()).map(|r| self.region_sign(RegionIx::from(r))).collect();
+        let generation = self.watch.published.map_or(0, |p| p.generation);
+        let store = format!("{:?}", self.shelf.trouble).to_lowercase().replace("none", "well");
+        self.trace.line(|| format!("t={:>4} {probers} {regions} gen={generation} store={store}", now / SECOND));
+    }
+
+    fn sign(&self, process: usize) -> char {
+        let (of, hindered) = (&self.processes[process], self.network.hindered[process]);
+        let server = process.checked_sub(self.server_at());
+        let place = server.map_or_else(|| self.fleet.vantages[process].region, |server| self.places[server]);
+        if of.node.is_none() {
+            'x'
+        } else if of.paused > 0 {
+            'p'
+        } else if hindered.mute || hindered.deaf || hindered.gossip_cut || self.network.is_cut(place) {
+            'm'
+        } else if hindered.loss.0 > 0 {
+            's'
+        } else if server.is_some_and(|server| self.servers[server].controller.drives()) {
+            'D'
+        } else {
+            'o'
+        }
+    }
+
+    fn region_sign(&self, region: RegionIx) -> String {
+        let said = match self.watch.ears[self.driver()].told.get(&Accused::Region(region)) {
+            Some(Health::Healthy) => '.',
+            Some(Health::Down) => 'D',
+            Some(Health::Degraded) => '~',
+            Some(Health::Unknown) | None => '?',
+        };
+        let of = |e: &usize| self.fleet.endpoints[*e].region == region;
+        let bad = (0..self.fleet.endpoints.len()).filter(of).any(|e| self.watch.truth[e].bad.so);
+        if bad { format!("{said}!") } else { said.to_string() }
+    }
+}
+
+#[cfg(test)]
+mod tests;

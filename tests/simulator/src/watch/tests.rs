@@ -1,0 +1,207 @@
+//! Every checker is called: what may never be is kept and published by the door that the server's own effects go through, and the
+//! run says what it was.
+
+use crate::run;
+use crate::scenario::Scenario;
+use crate::world::World;
+use std::path::Path;
+use std::sync::Arc;
+use tidegate_controller::{Effect, keys};
+use tidegate_domain::{Bps, CycleInput, Fleet, FreezeWindow, Millis, MoveKind, Plan, RegionIx, Weight};
+use tidegate_store::record::{
+    CommittedPlan, Entry, EntryBody, MoveSummary, chunk, chunk_input, encode_committed_plan, encode_entry, output_hash,
+};
+use tidegate_store::{Op, Store, Txn, Urgency};
+
+const TEXT: &str = "apiVersion: tidegate/v1
+kind: Scenario
+name: doors
+spec:
+  about: for tests
+  lasts: 40s
+  SERVERS
+  network: { delay: 1ms..2ms }
+  expect: { falseVerdicts: 0 }
+";
+const ALONE: &str = "server: aws/eu-central-1";
+const AMONG: &str = "servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]";
+
+/// A decision that no kernel made.
+struct Forged {
+    input: CycleInput,
+    plan: Plan,
+    kind: MoveKind,
+    /// Whether its moves are on record.
+    told: bool,
+}
+
+impl Forged {
+    /// The first class at the first client group: all of it at these places, in basis points.
+    fn weigh(&mut self, weights: &[(&str, u64)]) {
+        let weight = |(name, share): &(&str, u64)| Weight {
+            region: place(&self.input.fleet, name),
+            share: Bps::clamped(*share),
+        };
+        let mut weights: Vec<Weight> = weights.iter().map(weight).collect();
+        weights.sort_by_key(|w| w.region);
+        self.plan.splits[0].weights = weights;
+    }
+}
+
+fn place(fleet: &Fleet, name: &str) -> RegionIx {
+    fleet.regions.iter().position(|r| r.name.to_string() == name).unwrap().into()
+}
+
+/// Decides `after` the last cycle, keeps what came of it as the controller does, and publishes it.
+fn decide(world: &mut World, after: Millis, change: impl FnOnce(&mut Forged)) {
+    let server = world.driver();
+    let model = world.servers[server].controller.model().unwrap();
+    let last = world.shelf.committed().unwrap().unwrap();
+    let (mut decision, mut input) = world.shelf.decided(last.decision).unwrap().unwrap();
+    (input.state, input.now) = ((*model.state).clone(), model.cycled + after);
+    input.view.reports.clone_from(&model.reports);
+    for report in input.view.reports.iter_mut().flatten() {
+        report.arrived = input.now;
+    }
+    let mut forged = Forged { input, plan: last.plan.clone(), kind: MoveKind::Voluntary, told: true };
+    change(&mut forged);
+    let Forged { input, plan, kind, told } = forged;
+    let moved = plan.splits.iter().filter(|s| told && last.plan.split(s.class, s.group) != Some(s));
+    let summary = |s: &tidegate_domain::ClassSplit| MoveSummary {
+        class: input.fleet.class_name(s.class),
+        group: input.fleet.groups[s.group.at()].name.clone(),
+        kind,
+        share: Bps::ZERO,
+        why: String::new(),
+    };
+    decision.moves = moved.map(summary).collect();
+    (decision.id, decision.generation) = (decision.id + 1, last.generation + 1);
+    decision.output_hash = output_hash(&tidegate_planner::cycle(&input));
+    let parts = chunk_input(&input).unwrap();
+    decision.input = parts.root;
+    let (id, generation) = (decision.id, decision.generation);
+    let committed = CommittedPlan { generation, decision: id, plan, ..last };
+    let body = chunk(&encode_committed_plan(&committed)).unwrap();
+    for (_, blob) in parts.blobs.into_iter().chain(body.blobs) {
+        world.shelf.store.put_blob(&blob, Urgency::Ordinary).unwrap();
+    }
+    let entry = Entry::following(&world.shelf.end().unwrap(), decision.at, EntryBody::Decision(decision));
+    let puts = [
+        (keys::journal(entry.sequence), encode_entry(&entry)),
+        (keys::decision(id), entry.sequence.to_be_bytes().to_vec()),
+        (keys::END.to_owned(), keys::encode_end(&entry.link())),
+        (keys::PLAN.to_owned(), body.root.0.to_vec()),
+    ];
+    let ops = puts.into_iter().map(|(key, value)| Op::put(&key, value)).collect();
+    assert!(world.shelf.transact(Txn::of(ops)).unwrap().succeeded);
+    publish(world, committed.plan, generation, id);
+}
+
+fn publish(world: &mut World, plan: Plan, generation: u64, decision: u64) {
+    let (server, fleet) = (world.driver(), Arc::clone(&world.fleet));
+    world.effect(server, Effect::Publish { fleet, plan: Arc::new(plan), generation, decision }).unwrap();
+}
+
+/// What a run says in the end, into which this was slipped.
+fn said(servers: &str, slip: impl FnOnce(&mut World)) -> Vec<String> {
+    let scenario = Scenario::parse(&TEXT.replace("SERVERS", servers), Path::new("doors.yaml")).unwrap();
+    let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
+    world.run_until(scenario.spec.lasts.0).unwrap();
+    slip(&mut world);
+    run::outcome(&scenario, &mut world, 1).broken
+}
+
+/// How a decision is changed.
+type Change = fn(&mut Forged);
+
+/// From 60 % at aws and 40 % at gcp a tenth goes to azure: any kind of move may do that.
+fn good(forged: &mut Forged) {
+    forged.weigh(&[("aws/eu-central-1", 5_000), ("gcp/europe-west4", 4_000), ("azure/westeurope", 1_000)]);
+}
+
+#[test]
+fn what_may_never_be_is_told_whoever_publishes_it() {
+    let bad: [(&str, Change); 8] = [
+        ("I6: payroll/eu at gcp/europe-west1 for edge-de", |f| {
+            f.weigh(&[("aws/eu-central-1", 5_000), ("gcp/europe-west4", 4_000), ("gcp/europe-west1", 1_000)]);
+        }),
+        ("I8: aws/eu-central-1 carries", |f| {
+            let whole = Weight { region: place(&f.input.fleet, "aws/eu-central-1"), share: Bps::FULL };
+            f.plan.splits.iter_mut().filter(|s| !s.weights.is_empty()).for_each(|s| s.weights = vec![whole]);
+        }),
+        ("I8: payroll/eu at edge-de: gcp gets 7000 of 10,000", |f| {
+            f.weigh(&[("aws/eu-central-1", 3_000), ("gcp/europe-west4", 7_000)]);
+        }),
+        ("I9: payroll/eu at edge-de: moves, and no move of it is on record", |f| {
+            good(f);
+            f.told = false;
+        }),
+        ("I9: payroll/eu at edge-de: a safety move that nothing forces", |f| {
+            good(f);
+            f.kind = MoveKind::Safety;
+        }),
+        ("I13: payroll/eu at edge-de: an economic move to azure/westeurope", |f| {
+            good(f);
+            f.kind = MoveKind::Economic;
+            f.input.view.reports.fill(None);
+        }),
+        ("I14: payroll/eu at edge-de has no routes any more", |f| drop(f.plan.splits.remove(0))),
+        ("I16: payroll/eu at edge-de: a economic move in a freeze window", |f| {
+            good(f);
+            f.kind = MoveKind::Economic;
+            let (from, until) = (f.input.view.wall, f.input.view.wall + Millis(1));
+            let window = FreezeWindow { from, until, reason: String::new() };
+            Arc::make_mut(&mut f.input.fleet).rules.freeze.push(window);
+        }),
+    ];
+    for servers in [ALONE, AMONG] {
+        for kind in [MoveKind::Voluntary, MoveKind::Economic] {
+            let well = |f: &mut Forged| {
+                good(f);
+                f.kind = kind;
+            };
+            assert_eq!(said(servers, |world| decide(world, Millis(0), well)), Vec::<String>::new(), "{servers}");
+        }
+        for (words, change) in bad {
+            let said = said(servers, |world| decide(world, Millis(0), change));
+            assert!(said.iter().any(|s| s.contains(words)), "{servers}: {words}: {said:?}");
+        }
+    }
+}
+
+#[test]
+fn i10_a_class_that_moves_again_for_money_is_told() {
+    for servers in [ALONE, AMONG] {
+        let said = said(servers, |world| {
+            decide(world, Millis(0), good);
+            decide(world, Millis(60_000), |f| {
+                f.weigh(&[("aws/eu-central-1", 4_000), ("gcp/europe-west4", 4_000), ("azure/westeurope", 2_000)]);
+                f.kind = MoveKind::Economic;
+            });
+        });
+        let words = "I10: payroll/eu at edge-de: an economic move within minimum residency";
+        assert!(said.len() == 1 && said[0].contains(words), "{servers}: {said:?}");
+    }
+}
+
+#[test]
+fn what_is_not_kept_or_goes_back_is_told() {
+    let last = |world: &World| world.shelf.committed().unwrap().unwrap();
+    for servers in [ALONE, AMONG] {
+        let said = said(servers, |world| {
+            let CommittedPlan { mut plan, generation, decision, .. } = last(world);
+            plan.splits[0].weights.pop();
+            publish(world, plan, generation, decision);
+        });
+        assert!(said.iter().any(|s| s.contains("I11: generation 1 was published")), "{servers}: {said:?}");
+    }
+    let said = said(ALONE, |world| {
+        decide(world, Millis(0), good);
+        let CommittedPlan { plan, generation, decision, .. } = last(world);
+        publish(world, plan.clone(), generation - 1, decision);
+        publish(world, plan, generation + 1, decision + 1);
+    });
+    for words in ["I2: generation 1, decided under term 1, was published", "I12: decision 3 is not kept"] {
+        assert!(said.iter().any(|s| s.contains(words)), "{words}: {said:?}");
+    }
+}

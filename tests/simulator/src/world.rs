@@ -1,0 +1,717 @@
+//! A cell in virtual time: probers, a server or several, edges that acknowledge, backends, and one queue of events.
+//!
+//! Owns time and who is told what when. Every process runs the code that ships: the gossip machine, the prober's schedule
+//! and judge, the controller with the kernel inside. Refuses real time and real chance: all randomness is the seed's.
+
+use crate::bytes::Bytes;
+use crate::clock::Clock;
+use crate::edges::Edges;
+use crate::faults::{self, Backend, Planned};
+use crate::network::Network;
+use crate::prober;
+use crate::quorum::Quorum;
+use crate::scenario::{Scenario, Stalls, What};
+use crate::server::Server;
+use crate::servers::{Request, Said, Stops};
+use crate::shelf::Shelf;
+use crate::subscribers::{self, Heard, Subscriber};
+use crate::trace::Trace;
+use crate::units::{MILLI, Nanos, SECOND};
+use crate::watch::Watch;
+use crate::weather::exponential;
+use anyhow::{Context, Result};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_controller::{Candidate, Controller, Effect, Input, Now, ReportIn};
+use tidegate_detector::gossip::{
+    Config, Effect as Gossip, Event, GossipOutput, Keyring, Node, QUESTION_TRIES, Role, next_start,
+};
+use tidegate_detector::probe::{Asked, Effect as Want, Ended, Event as Seen, Prober};
+use tidegate_domain::{EndpointIx, Fleet, Mono, Name, RegionIx, VantageIx, Wall};
+
+/// 2023-11-14; every run begins then.
+const START_MS: i64 = 1_700_000_000_000;
+const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
+/// What one process's socket holds while the process stands still.
+const SOCKET_MAX: usize = 400;
+const WRITE: Nanos = 8 * MILLI;
+/// How often it is looked whether everybody has everybody again, and whether one of several servers drives.
+const MET_EVERY: Nanos = 50 * MILLI;
+/// From a publication to the last edge's word.
+const ACK: Nanos = 40 * MILLI;
+
+/// What happens next.
+#[derive(Debug)]
+pub(crate) enum Next {
+    Wake,
+    Datagram {
+        from: SocketAddr,
+        bytes: Vec<u8>,
+    },
+    Seen(Box<Seen>),
+    Confirmed {
+        number: u64,
+        reached: bool,
+    },
+    Fed(Box<Input>),
+    /// To the shell of one of several servers.
+    Said(Said),
+}
+
+#[derive(Debug)]
+pub(crate) enum Due {
+    /// To a process, for the life that it had when this was sent.
+    To {
+        process: usize,
+        life: u64,
+        next: Next,
+    },
+    Begin(usize),
+    End(usize),
+    Stall(usize),
+    Resume(usize),
+    Second,
+    /// Whether everybody has everybody again.
+    Met,
+    /// A question comes to the store that several servers share.
+    Store(Box<Request>),
+    /// Something comes to an edge.
+    Edge(Heard),
+    /// Whether one of several servers drives.
+    Driven,
+}
+
+struct Entry {
+    at: Nanos,
+    order: u64,
+    due: Due,
+}
+impl PartialEq for Entry {
+    fn eq(&self, other: &Self) -> bool {
+        (self.at, self.order) == (other.at, other.order)
+    }
+}
+impl Eq for Entry {}
+impl PartialOrd for Entry {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+impl Ord for Entry {
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        (self.at, self.order).cmp(&(other.at, other.order))
+    }
+}
+
+/// One process: a prober, or a server.
+pub(crate) struct Process {
+    pub(crate) node: Option<Node>,
+    prober: Option<Prober>,
+    address: SocketAddr,
+    life: u64,
+    /// The number of its last start, as it is kept on its disk or in the store.
+    last_start: Option<u64>,
+    pub(crate) clock: Clock,
+    /// So many reasons to stand still.
+    pub(crate) paused: u32,
+    /// It will stand still as soon as it has this in hand.
+    pub(crate) stops: Option<Stops>,
+    pub(crate) held: Vec<Next>,
+    wake_at: Option<Nanos>,
+}
+
+impl Process {
+    fn begin(&mut self, wall: Wall) -> u64 {
+        *self.last_start.insert(next_start(self.last_start, u64::try_from(wall.0).unwrap_or(0)))
+    }
+}
+
+pub(crate) struct World {
+    pub(crate) now: Nanos,
+    pub(crate) fleet: Arc<Fleet>,
+    pub(crate) processes: Vec<Process>,
+    pub(crate) servers: Vec<Server>,
+    /// Where each server stands.
+    pub(crate) places: Vec<RegionIx>,
+    pub(crate) shelf: Shelf,
+    pub(crate) candidate: Candidate,
+    /// Of the store that several servers share.
+    pub(crate) quorum: Option<Quorum>,
+    /// The edges' subscriptions, where there are several servers.
+    pub(crate) subscribers: Vec<Subscriber>,
+    pub(crate) network: Network,
+    pub(crate) faults: Vec<Planned>,
+    pub(crate) trace: Trace,
+    pub(crate) watch: Watch,
+    queue: BinaryHeap<Reverse<Entry>>,
+    order: u64,
+    by_address: BTreeMap<SocketAddr, usize>,
+    stalls: Option<Stalls>,
+    /// Stalls that came.
+    pub(crate) stalled: u64,
+    pub(crate) bytes: Bytes,
+    pub(crate) edges: Edges,
+    /// The number of the first server's process; there is none where only gossip runs.
+    server_at: usize,
+    pub(crate) rng: StdRng,
+    seed: u64,
+}
+
+impl World {
+    pub(crate) fn new(scenario: &Scenario, candidate: Candidate, seed: u64, dense: bool) -> Result<Self> {
+        let fleet = Arc::clone(&candidate.fleet);
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut places: Vec<RegionIx> = fleet.vantages.iter().map(|v| v.region).collect();
+        let servers = server_places(scenario, &fleet)?;
+        let whole = !scenario.spec.gossip_only;
+        places.extend(servers.iter().filter(|_| whole));
+        let addresses: Result<Vec<SocketAddr>> = fleet
+            .vantages
+            .iter()
+            .map(|v| v.gossip.parse().with_context(|| format!("vantage `{}`: gossip", v.name)))
+            .collect();
+        let mut addresses = addresses?;
+        let own = (1..).zip(&servers).filter(|_| whole).map(|(n, _)| SocketAddr::from(([10, 255, 0, n], 8402)));
+        addresses.extend(own);
+        let network = Network::new(&scenario.spec.network, &fleet, places, &scenario.folder, seed ^ 0x006e_6574)?;
+        let faults = faults::plan(scenario, &fleet, &servers, &mut rng)?;
+        let quorum = members(scenario, &fleet)?.map(|places| Quorum::new(places, &mut rng));
+        let several = if quorum.is_some() { servers.len() } else { 0 };
+        let process = |address: &SocketAddr| Process {
+            node: None,
+            prober: None,
+            address: *address,
+            life: 0,
+            last_start: None,
+            clock: Clock::default(),
+            paused: 0,
+            stops: None,
+            held: Vec::new(),
+            wake_at: None,
+        };
+        let mut world = Self {
+            now: 0,
+            watch: Watch::new(scenario, &fleet, &servers, &faults),
+            processes: addresses.iter().map(process).collect(),
+            by_address: addresses.iter().enumerate().map(|(i, a)| (*a, i)).collect(),
+            servers: (0..servers.len()).map(Server::numbered).collect(),
+            shelf: Shelf::new(servers.len()),
+            places: servers,
+            candidate,
+            subscribers: subscribers::all(&fleet, several, &mut rng),
+            quorum,
+            network,
+            trace: Trace::new(dense),
+            queue: BinaryHeap::new(),
+            order: 0,
+            stalls: scenario.spec.stalls.clone(),
+            stalled: 0,
+            bytes: Bytes::new(addresses.len(), &faults),
+            edges: Edges::new(&fleet, whole && scenario.spec.load_reports),
+            server_at: fleet.vantages.len(),
+            faults,
+            rng,
+            seed,
+            fleet,
+        };
+        world.begin()?;
+        Ok(world)
+    }
+
+    fn begin(&mut self) -> Result<()> {
+        for process in 0..self.processes.len() {
+            self.processes[process].clock = Clock::new(self.rng.random_range(SECOND..1_000_000 * SECOND));
+            self.start(process)?;
+            self.next_stall(process);
+        }
+        for (i, (begins, ends)) in
+            self.faults.iter().map(|f| (f.begins, f.ends)).collect::<Vec<_>>().into_iter().enumerate()
+        {
+            self.push(begins, Due::Begin(i));
+            if ends > begins {
+                self.push(ends, Due::End(i));
+            }
+        }
+        self.push(SECOND, Due::Second);
+        if self.several() {
+            self.subscribe();
+            self.push(MET_EVERY, Due::Driven);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn push(&mut self, at: Nanos, due: Due) {
+        self.order += 1;
+        self.queue.push(Reverse(Entry { at: at.max(self.now), order: self.order, due }));
+    }
+
+    pub(crate) fn send(&mut self, after: Nanos, process: usize, next: Next) {
+        let life = self.processes[process].life;
+        self.push(self.now + after, Due::To { process, life, next });
+    }
+
+    pub(crate) fn server_at(&self) -> usize {
+        self.server_at
+    }
+
+    /// Counts the starts of a process.
+    pub(crate) fn life(&self, process: usize) -> u64 {
+        self.processes.get(process).map_or(0, |p| p.life)
+    }
+
+    pub(crate) fn mono(&self, process: usize) -> Mono {
+        Mono(self.processes[process].clock.mono(self.now))
+    }
+
+    pub(crate) fn wall(&self, process: usize) -> Wall {
+        Wall(START_MS + self.processes[process].clock.wall_ms(self.now))
+    }
+
+    /// By the clocks of a server.
+    pub(crate) fn server_now(&self, server: usize) -> Now {
+        let process = self.server_at + server;
+        Now { mono: self.mono(process), wall: self.wall(process) }
+    }
+
+    /// A process begins a life.
+    pub(crate) fn start(&mut self, process: usize) -> Result<()> {
+        let (now, wall) = (self.mono(process), self.wall(process));
+        let server = process.checked_sub(self.server_at);
+        let name = match server {
+            None => self.fleet.vantages[process].name.clone(),
+            Some(server) => Name::new(&format!("server-{}", server + 1))?,
+        };
+        let mut seed = [0; 32];
+        seed[..8].copy_from_slice(&self.seed.to_be_bytes());
+        seed[8..16].copy_from_slice(&(process as u64).to_be_bytes());
+        seed[16..24].copy_from_slice(&self.processes[process].life.to_be_bytes());
+        let config = Config {
+            name,
+            incarnation: self.processes[process].begin(wall),
+            wall_ms: u64::try_from(wall.0).unwrap_or(0),
+            advertise: self.processes[process].address,
+            seeds: self.processes.iter().map(|p| p.address).collect(),
+            keyring: Keyring::parse(KEY)?,
+            role: if server.is_some() { Role::Observer } else { Role::Prober },
+            seed,
+        };
+        let fleet = Arc::clone(&self.fleet);
+        let (whole, several) = (self.processes.len() > self.server_at, self.several());
+        if let Some(server) = server {
+            self.watch.begun(server);
+        }
+        let of = &mut self.processes[process];
+        of.node = Some(Node::new(config, now));
+        of.life += 1;
+        of.wake_at = None;
+        match server {
+            Some(server) if several => self.begin_among(server)?,
+            Some(server) => {
+                self.servers[server].controller = Controller::new();
+                let loaded = self.shelf.load(&self.candidate)?;
+                self.feed(server, Input::Loaded(Box::new(loaded)))?;
+            }
+            None if whole => of.prober = Some(prober::begun(&fleet, VantageIx::from(process), now)?),
+            None => {}
+        }
+        self.rewake(process);
+        Ok(())
+    }
+
+    pub(crate) fn kill(&mut self, process: usize) {
+        let of = &mut self.processes[process];
+        (of.node, of.prober, of.wake_at) = (None, None, None);
+        of.life += 1;
+        of.held.clear();
+        if let Some(server) = process.checked_sub(self.server_at) {
+            self.servers[server].shell.end();
+        }
+    }
+
+    fn next_stall(&mut self, process: usize) {
+        if let Some(every) = self.stalls.as_ref().map(|s| s.every.0) {
+            let after = exponential(&mut self.rng, every as f64);
+            self.push(self.now + after, Due::Stall(process));
+        }
+    }
+
+    /// Runs to the end of the scenario.
+    pub(crate) fn run_until(&mut self, end: Nanos) -> Result<()> {
+        while let Some(Reverse(Entry { at, .. })) = self.queue.peek() {
+            if *at > end {
+                break;
+            }
+            let Some(Reverse(entry)) = self.queue.pop() else { break };
+            self.now = self.now.max(entry.at);
+            self.happen(entry.due)?;
+        }
+        self.now = end;
+        Ok(())
+    }
+
+    fn happen(&mut self, due: Due) -> Result<()> {
+        match due {
+            Due::To { process, life, next } => {
+                if self.processes[process].life != life || self.processes[process].node.is_none() {
+                    return Ok(());
+                }
+                if self.processes[process].paused > 0 {
+                    let of = &mut self.processes[process];
+                    // What it does itself is not lost; a socket holds only so much.
+                    let fits = !matches!(next, Next::Datagram { .. }) || of.held.len() < SOCKET_MAX;
+                    if fits && !matches!(next, Next::Wake) {
+                        of.held.push(next);
+                    }
+                    return Ok(());
+                }
+                self.deliver(process, next)
+            }
+            Due::Begin(i) => self.turn_fault(i, true),
+            Due::End(i) => self.turn_fault(i, false),
+            Due::Stall(process) => {
+                self.next_stall(process);
+                let Some(span) = self.stalls.as_ref().map(|s| s.lasts) else { return Ok(()) };
+                let lasts = self.rng.random_range(span.from..=span.to);
+                self.stalled += u64::from(self.processes[process].node.is_some());
+                self.processes[process].paused += 1;
+                self.push(self.now + lasts, Due::Resume(process));
+                Ok(())
+            }
+            Due::Resume(process) => self.resume(process),
+            Due::Second => {
+                self.push(self.now + SECOND, Due::Second);
+                self.bytes.turn(self.now);
+                self.traffic();
+                self.hear()?;
+                (0..self.servers.len()).for_each(|server| self.findings(server));
+                self.second();
+                Ok(())
+            }
+            Due::Met => {
+                self.meet();
+                Ok(())
+            }
+            Due::Store(request) => {
+                self.at_store(request);
+                Ok(())
+            }
+            Due::Edge(heard) => {
+                self.heard(heard);
+                Ok(())
+            }
+            Due::Driven => {
+                self.driven();
+                self.compare();
+                self.push(self.now + MET_EVERY, Due::Driven);
+                Ok(())
+            }
+        }
+    }
+
+    /// Whether every member that runs has every other, since the last split was healed.
+    fn meet(&mut self) {
+        let Some((_, met @ None)) = self.watch.heals.last_mut() else { return };
+        let running: Vec<&Process> = self.processes.iter().filter(|p| p.node.is_some()).collect();
+        let all = running.iter().filter_map(|p| p.node.as_ref()).all(|n| n.members().len() + 1 == running.len());
+        if all {
+            *met = Some(self.now);
+        } else {
+            self.push(self.now + MET_EVERY, Due::Met);
+        }
+    }
+
+    /// The process goes on: its loop turns first, then what waited in its sockets comes.
+    pub(crate) fn resume(&mut self, process: usize) -> Result<()> {
+        let of = &mut self.processes[process];
+        of.paused = of.paused.saturating_sub(1);
+        if of.paused > 0 || of.node.is_none() {
+            return Ok(());
+        }
+        let held = std::mem::take(&mut of.held);
+        self.deliver(process, Next::Wake)?;
+        for next in held {
+            self.deliver(process, next)?;
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, process: usize, next: Next) -> Result<()> {
+        match next {
+            Next::Wake => {
+                self.trace.event(self.now, "wake", process, &[]);
+                self.gossip(process, Event::Tick)?;
+                self.look(process, Seen::Tick)?;
+                if let Some(server) = process.checked_sub(self.server_at)
+                    && self.servers[server].controller.next_deadline().is_some_and(|d| d <= self.mono(process))
+                {
+                    self.feed(server, Input::Tick)?;
+                }
+            }
+            Next::Datagram { from, bytes } => {
+                self.trace.event(self.now, "datagram", process, &bytes);
+                self.gossip(process, Event::Datagram { from, bytes: &bytes })?;
+            }
+            Next::Confirmed { number, reached } => self.gossip(process, Event::Confirmed { number, reached })?,
+            Next::Seen(seen) => {
+                if let Seen::Probed { target, asked, ended, .. } = &*seen {
+                    let what = 2 * target + usize::from(*asked == Asked::UserPath);
+                    self.trace.event(self.now, ended.as_str(), process, &what.to_be_bytes());
+                }
+                self.look(process, *seen)?;
+                // What is ready was fed; the machine tells at a tick.
+                self.look(process, Seen::Tick)?;
+            }
+            Next::Fed(input) => self.feed(process - self.server_at, *input)?,
+            Next::Said(said) => self.said(process - self.server_at, said)?,
+        }
+        self.rewake(process);
+        Ok(())
+    }
+
+    /// Sees to it that the process is woken at its next deadline.
+    fn rewake(&mut self, process: usize) {
+        let of = &self.processes[process];
+        let Some(node) = &of.node else { return };
+        let own = match (&of.prober, process.checked_sub(self.server_at)) {
+            (Some(prober), _) => prober.next_deadline(),
+            (None, Some(server)) => self.servers[server].controller.next_deadline(),
+            (None, None) => None,
+        };
+        let Some(next) = node.next_deadline().into_iter().chain(own).min() else { return };
+        let at = of.clock.when(next.0).max(self.now + 1);
+        if of.wake_at.is_none_or(|w| w > at || w <= self.now) {
+            self.processes[process].wake_at = Some(at);
+            self.send(at - self.now, process, Next::Wake);
+        }
+    }
+
+    pub(crate) fn gossip(&mut self, process: usize, event: Event<'_>) -> Result<()> {
+        let now = self.mono(process);
+        let Some(node) = self.processes[process].node.as_mut() else { return Ok(()) };
+        for effect in node.handle(event, now) {
+            match effect {
+                Gossip::Send { to, bytes } => {
+                    self.bytes.sent(process, bytes.len());
+                    let Some(to) = self.by_address.get(&to).copied() else { continue };
+                    for after in self.network.datagram(process, to, self.now) {
+                        let from = self.processes[process].address;
+                        self.send(after, to, Next::Datagram { from, bytes: bytes.clone() });
+                    }
+                }
+                Gossip::Confirm { to, number } => self.confirm(process, to, number),
+                Gossip::Output(GossipOutput::Report(report)) if process >= self.server_at => {
+                    self.report(process - self.server_at, taken(report))?;
+                }
+                Gossip::Output(GossipOutput::MemberDown(name)) => self.member(process, &name, false),
+                Gossip::Output(GossipOutput::MemberUp(name)) => self.member(process, &name, true),
+                Gossip::Output(GossipOutput::Report(_)) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// A vantage's word comes to the loop of a server; while one of several still reads what stands, it waits in line.
+    pub(crate) fn report(&mut self, server: usize, report: ReportIn) -> Result<()> {
+        if self.several() && !self.servers[server].shell.loaded {
+            self.servers[server].shell.early.push(report);
+            return Ok(());
+        }
+        let (fleet, now) = (Arc::clone(&self.fleet), self.server_now(server).mono);
+        self.watch.reported(&fleet, server, &report, now);
+        self.feed(server, Input::Report(report))
+    }
+
+    /// A machine that stands still takes a connection all the same; one whose process is gone refuses it.
+    fn confirm(&mut self, process: usize, to: SocketAddr, number: u64) {
+        let Some(to) = self.by_address.get(&to).copied() else { return };
+        let tries = QUESTION_TRIES.map(|after| after.0 * MILLI);
+        let opened = |begun| Some(begun + self.network.connect(process, to, self.now + begun)?);
+        let Some(after) = tries.into_iter().filter_map(opened).min() else { return };
+        let reached = self.processes[to].node.is_some();
+        self.send(after, process, Next::Confirmed { number, reached });
+    }
+
+    /// Tells a prober's machine something, and does what it then wants.
+    fn look(&mut self, process: usize, seen: Seen) -> Result<()> {
+        let started = self.mono(process);
+        let Some(prober) = self.processes[process].prober.as_mut() else { return Ok(()) };
+        for want in prober.handle(seen, started) {
+            match want {
+                Want::Report(report) => self.gossip(process, Event::Publish(report))?,
+                Want::Probe { list, target, asked, timeout, .. } => {
+                    let limit = timeout.0 * MILLI;
+                    let (after, ended, opened) = self.probe(process, (EndpointIx::from(target), asked), limit);
+                    let took = Duration::from_nanos(after);
+                    self.send(
+                        after,
+                        process,
+                        Next::Seen(Box::new(Seen::Probed { list, target, asked, started, ended, took, opened })),
+                    );
+                }
+                Want::Reference { list, index, timeout, .. } => {
+                    let limit = timeout.0 * MILLI;
+                    let reached = self.network.outside(process, self.now).filter(|t| *t <= limit);
+                    let seen = Seen::Reference { list, index, started, reached: reached.is_some() };
+                    self.send(reached.unwrap_or(limit), process, Next::Seen(Box::new(seen)));
+                }
+                // Names of a simulated fleet are not looked up: it is used with addresses.
+                Want::Resolve { host } => {
+                    self.send(MILLI, process, Next::Seen(Box::new(Seen::Resolved { host, addresses: Vec::new() })));
+                }
+                Want::Counted { .. } | Want::Skipped(..) | Want::Paused => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// After how long a probe ends, and how.
+    fn probe(
+        &mut self,
+        process: usize,
+        (target, asked): (EndpointIx, Asked),
+        limit: Nanos,
+    ) -> (Nanos, Ended, Option<Duration>) {
+        let all = self.fleet.endpoints.len();
+        let (way, does) = match self.fleet.endpoints.get(target.at()) {
+            Some(endpoint) => {
+                let way = self.network.exchange(process, endpoint.region, self.now);
+                (way, faults::backend(&self.faults, &self.fleet, target, asked))
+            }
+            // As targets the providers' own APIs follow the endpoints.
+            None => {
+                let provider = self.fleet.apis.get(target.at() - all).map(|a| a.provider);
+                let does = provider.map_or(Backend::Refuses, |p| faults::api(&self.faults, p));
+                (self.network.outside(process, self.now), does)
+            }
+        };
+        let work = self.rng.random_range(faults::WORK);
+        let (after, ended) = match (way, does) {
+            (None, _) | (_, Backend::Hangs) => (limit, Ended::Timeout),
+            (Some(way), Backend::Refuses) => (way / 2, Ended::Refused),
+            (Some(way), Backend::Errs) => (way + work, Ended::Status(503)),
+            (Some(way), Backend::Serves { times, errs }) => {
+                let good = self.rng.random_range(0..1_000_000) >= errs;
+                (way + work * u64::from(times), if good { Ended::Ok } else { Ended::Status(503) })
+            }
+        };
+        let (after, ended) = if after >= limit { (limit, Ended::Timeout) } else { (after, ended) };
+        let refused = ended == Ended::Refused;
+        let opened = way.map(|way| way / 2).filter(|opened| *opened < limit && !refused).map(Duration::from_nanos);
+        (after, ended, opened)
+    }
+
+    /// Hands something to the loop of a server, and does what that wants.
+    pub(crate) fn feed(&mut self, server: usize, input: Input) -> Result<()> {
+        let now = self.server_now(server);
+        for effect in self.servers[server].feed(input, now) {
+            self.effect(server, effect)?;
+        }
+        self.rewake(self.server_at + server);
+        Ok(())
+    }
+
+    pub(crate) fn effect(&mut self, server: usize, effect: Effect) -> Result<()> {
+        let process = self.server_at + server;
+        match effect {
+            Effect::Persist { .. }
+            | Effect::ReadHead { .. }
+            | Effect::Lead { .. }
+            | Effect::Beat { .. }
+            | Effect::Follow
+                if self.several() =>
+            {
+                self.effect_among(server, effect)?;
+            }
+            Effect::Persist { number, end_revision, puts, blobs, safety, .. } => {
+                let answer = self.shelf.write(end_revision, puts, &blobs, safety);
+                self.send(self.writes_in(), process, Next::Fed(Box::new(Input::Stored { number, answer })));
+            }
+            Effect::ReadHead { number } => {
+                let head = self.shelf.head()?;
+                self.send(self.writes_in(), process, Next::Fed(Box::new(Input::Head { number, head })));
+            }
+            Effect::Publish { fleet, plan, generation, decision } => {
+                self.trace.event(self.now, "publish", server, &generation.to_be_bytes());
+                if self.several() {
+                    self.published_among(server, &plan, generation);
+                    return Ok(());
+                }
+                let acked = u32::try_from(fleet.groups.len()).unwrap_or(u32::MAX);
+                let progress = Input::Progress { generation, acked, outstanding: Vec::new() };
+                self.send(ACK, process, Next::Fed(Box::new(progress)));
+                self.published(&plan, generation, decision);
+            }
+            Effect::Tell(told) => {
+                self.trace.event(self.now, told.kind, server, told.text.as_bytes());
+                let several = self.several();
+                self.trace.note(self.now, || {
+                    let who = if several { format!("server-{}: ", server + 1) } else { String::new() };
+                    format!("{who}{} {}", told.kind, told.text)
+                });
+                match told.kind {
+                    "verdict" => self.verdicts(server),
+                    "finding" => self.findings(server),
+                    _ => {}
+                }
+            }
+            Effect::Stop { why } => self.watch.fault(self.now, &format!("the server stopped: {why}")),
+            Effect::Lead { .. } | Effect::Beat { .. } | Effect::Follow => {
+                self.watch.fault(self.now, "the only server of its store asks who drives");
+            }
+            // No edge of this cell tries a configuration.
+            Effect::Try(_) => {}
+            Effect::Targets(_) | Effect::Acked { .. } | Effect::Detected { .. } | Effect::Answer { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// How long the only server's disk takes.
+    fn writes_in(&self) -> Nanos {
+        let stalls = self.faults.iter().filter(|f| f.active && f.fault.what == What::StoreStall);
+        stalls.map(|f| f.ends.saturating_sub(self.now)).max().unwrap_or(0) + WRITE
+    }
+}
+
+fn place(fleet: &Fleet, name: &str, of: &str) -> Result<RegionIx> {
+    let found = fleet.regions.iter().position(|r| r.name.to_string() == *name);
+    found.map(RegionIx::from).with_context(|| format!("spec.{of}: the fleet has no region `{name}`"))
+}
+
+/// Where the server stands, or each of several.
+pub(crate) fn server_places(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<RegionIx>> {
+    let spec = &scenario.spec;
+    if !spec.servers.is_empty() {
+        return spec.servers.iter().map(|name| place(fleet, name, "servers")).collect();
+    }
+    let outside = fleet.regions.iter().position(|r| r.vantage_only).unwrap_or(0);
+    let alone = spec.server.as_ref().map(|name| place(fleet, name, "server")).transpose()?;
+    Ok(vec![alone.unwrap_or(RegionIx::from(outside))])
+}
+
+/// Where the members of the store stand that several servers share; none: there is one server, and its disk.
+fn members(scenario: &Scenario, fleet: &Fleet) -> Result<Option<Vec<RegionIx>>> {
+    let spec = &scenario.spec;
+    let named = if spec.members.is_empty() { &spec.servers } else { &spec.members };
+    let places: Result<Vec<RegionIx>> = named.iter().map(|name| place(fleet, name, "members")).collect();
+    places.map(|places| Some(places).filter(|p| !p.is_empty()))
+}
+
+fn taken(report: tidegate_detector::gossip::ReportIn) -> ReportIn {
+    let tidegate_detector::gossip::ReportIn {
+        vantage,
+        incarnation,
+        sequence,
+        revision_short,
+        own,
+        states,
+        rtt,
+        causes,
+    } = report;
+    let vantage = vantage.to_string();
+    ReportIn { vantage, incarnation, sequence, revision: revision_short, own, targets: states, rtt, causes }
+}

@@ -1,0 +1,4 @@
+//! Integration tests of the simulator.
+
+mod closed_pipe;
+mod seeds;

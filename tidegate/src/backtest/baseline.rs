@@ -1,0 +1,194 @@
+//! The rules that people use instead. But for the static best, each is handed one tick at a time.
+
+use crate::backtest::oracle::{Game, Hindsight, Hop, NEVER, Oracle, Route};
+use tidegate_domain::Millis;
+
+/// A rival.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Baseline {
+    /// Never moves.
+    StaticHome,
+    /// Moves at once to what will have been cheapest in all, and stays.
+    StaticBest,
+    /// Always at the cheapest.
+    Greedy,
+    /// Moves for a fifth less.
+    Greedy20,
+    /// The same, under minimum residency and freezes, as all that follow.
+    Greedy20Dwell,
+    /// Moves if four hours at the prices of now pay for it.
+    FourHour,
+    /// Moves when another place would have saved the cost of the move; within the flap budget.
+    RentOrBuy,
+    /// Borodin, Linial and Saks, JACM 39 (1992); within the flap budget.
+    WorkFunction,
+}
+
+impl Baseline {
+    /// Every one.
+    pub const ALL: [Self; 8] = [
+        Self::StaticHome,
+        Self::StaticBest,
+        Self::Greedy,
+        Self::Greedy20,
+        Self::Greedy20Dwell,
+        Self::FourHour,
+        Self::RentOrBuy,
+        Self::WorkFunction,
+    ];
+
+    /// For reports and `--against`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::StaticHome => "static-home",
+            Self::StaticBest => "static-best",
+            Self::Greedy => "greedy",
+            Self::Greedy20 => "greedy-20",
+            Self::Greedy20Dwell => "greedy-20-dwell",
+            Self::FourHour => "four-hour",
+            Self::RentOrBuy => "rent-or-buy",
+            Self::WorkFunction => "work-function",
+        }
+    }
+
+    /// Its moves.
+    #[must_use]
+    pub fn route(self, game: &Game) -> Route {
+        if self == Self::StaticBest {
+            let others = (0..game.open.len()).filter(|k| game.open[*k]).map(|k| vec![(0, k)]);
+            return [Vec::new()].into_iter().chain(others).min_by_key(|route| game.cost(route)).unwrap_or_default();
+        }
+        let mut player = Player::new(self, game);
+        game.rows().for_each(|row| player.play(row));
+        player.walker.route()
+    }
+}
+
+/// Where somebody stands, and where the rules let them go.
+#[derive(Debug)]
+pub struct Walker<'a> {
+    game: &'a Game,
+    /// None: no flap budget.
+    optimum: Option<Hindsight<'a>>,
+    ruled: bool,
+    hops: Vec<Hop>,
+    flaps: u32,
+    /// Ticks that were seen.
+    seen: usize,
+    /// The layout.
+    pub at: usize,
+}
+
+impl<'a> Walker<'a> {
+    /// At home, under all rules. The game's costs are not looked at.
+    #[must_use]
+    pub fn new(game: &'a Game) -> Self {
+        Self {
+            game,
+            optimum: Some(Hindsight::new(game, Oracle::Optimum)),
+            ruled: true,
+            hops: Vec::new(),
+            flaps: 0,
+            seen: 0,
+            at: game.home,
+        }
+    }
+    /// A tick begins; this comes before `may` and `go`.
+    pub fn see(&mut self, row: &[i128]) {
+        self.optimum.iter_mut().for_each(|optimum| optimum.take(row));
+        self.seen += 1;
+    }
+    fn hop(&self, to: usize) -> (Hop, bool) {
+        let hop = Hop { tick: self.seen - 1, from: self.at, to };
+        (hop, self.optimum.is_some() && self.game.is_flap(hop, self.hops.iter().rev().copied()))
+    }
+    /// Whether residency, freezes and the flap budget allow it now.
+    #[must_use]
+    pub fn may(&self, to: usize) -> bool {
+        let (hop, flap) = self.hop(to);
+        let rested = self.hops.last().is_none_or(|last| self.game.time(hop.tick - last.tick) >= self.game.residency);
+        let spent = flap && self.optimum.as_ref().is_some_and(|o| o.flaps() <= self.flaps);
+        !self.ruled || (rested && !spent && !self.game.is_frozen(hop.tick))
+    }
+    /// Moves, whether allowed or not.
+    pub fn go(&mut self, to: usize) {
+        let (hop, flap) = self.hop(to);
+        self.hops.push(hop);
+        (self.at, self.flaps) = (to, self.flaps + u32::from(flap));
+    }
+    fn route(&self) -> Route {
+        self.hops.iter().map(|hop| (hop.tick, hop.to)).collect()
+    }
+}
+
+/// A baseline at play.
+#[derive(Debug)]
+pub struct Player<'a> {
+    rule: Baseline,
+    /// Where it is.
+    pub walker: Walker<'a>,
+    /// By layout: the regret, or the work function.
+    memory: Vec<i128>,
+    uniform: bool,
+}
+
+impl<'a> Player<'a> {
+    /// At home. The game's costs are not looked at, so the static best stays there.
+    #[must_use]
+    pub fn new(rule: Baseline, game: &'a Game) -> Self {
+        let (mut walker, mut memory) = (Walker::new(game), vec![0; game.open.len()]);
+        walker.optimum.take_if(|_| !matches!(rule, Baseline::RentOrBuy | Baseline::WorkFunction));
+        if rule == Baseline::WorkFunction {
+            memory = (0..memory.len())
+                .map(|k| if game.open[k] || k == game.home { game.moves[game.home][k] } else { NEVER })
+                .collect();
+        }
+        Self { rule, walker, memory, uniform: game.is_uniform() }
+    }
+
+    /// Free of residency, freezes and the flap budget.
+    #[must_use]
+    pub fn unruled(self) -> Self {
+        Self { walker: Walker { optimum: None, ruled: false, ..self.walker }, ..self }
+    }
+
+    /// Sees the costs of a tick by layout, and moves or stays.
+    pub fn play(&mut self, row: &[i128]) {
+        self.walker.see(row);
+        let (game, at, memory) = (self.walker.game, self.walker.at, &mut self.memory);
+        let (moves, walker) = (&game.moves[at], &self.walker);
+        let others = (0..row.len()).filter(|k| *k != at && game.open[*k]);
+        let cheapest = || others.clone().filter(|k| row[*k] < row[at]).min_by_key(|k| row[*k]);
+        let much_cheaper = || cheapest().filter(|k| 5 * row[*k] < 4 * row[at]);
+        let pays = |k: usize| (row[at] - row[k]) * i128::from(4 * Millis::HOUR.0) > moves[k] * i128::from(game.tick.0);
+        let to = match self.rule {
+            Baseline::StaticHome | Baseline::StaticBest => None,
+            Baseline::Greedy => cheapest(),
+            Baseline::Greedy20 => much_cheaper(),
+            Baseline::Greedy20Dwell => much_cheaper().filter(|k| walker.may(*k)),
+            Baseline::FourHour => cheapest().filter(|k| pays(*k) && walker.may(*k)),
+            Baseline::RentOrBuy => {
+                memory.iter_mut().zip(row).for_each(|(regret, cost)| *regret = (*regret + row[at] - cost).max(0));
+                let to = others
+                    .filter(|k| memory[*k] >= moves[*k].max(1) && walker.may(*k))
+                    .min_by_key(|k| moves[*k] - memory[*k]);
+                to.inspect(|_| memory.fill(0))
+            }
+            Baseline::WorkFunction => {
+                memory.iter_mut().zip(row).for_each(|(work, cost)| *work += cost);
+                let least = (0..row.len()).min_by_key(|k| memory[*k]).unwrap_or(at);
+                for to in (0..row.len()).filter(|k| game.open[*k]) {
+                    let sources = if self.uniform { least..least + 1 } else { 0..row.len() };
+                    memory[to] = sources.map(|from| memory[from] + game.moves[from][to]).fold(memory[to], i128::min);
+                }
+                let supports =
+                    |k: usize| memory[k] + game.moves[k][at] <= memory[at] && (moves[k] > 0 || row[k] < row[at]);
+                others.filter(|k| supports(*k) && walker.may(*k)).min_by_key(|k| (memory[*k], row[*k]))
+            }
+        };
+        if let Some(to) = to {
+            self.walker.go(to);
+        }
+    }
+}

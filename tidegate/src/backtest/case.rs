@@ -1,0 +1,86 @@
+//! One stretch of time that can be replayed: a fleet, and everything that feeds said meanwhile.
+
+use crate::backtest::seeded;
+use rand::seq::SliceRandom;
+use serde::Serialize;
+use std::sync::{Arc, LazyLock};
+use tidegate_domain::{Economics, Fact, Fleet, Millis, Reading, RegionIx, Signal, Wall};
+
+/// Where the figures of a result come from.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+pub struct Origin {
+    /// The file. Cases of one file share their days, and are resampled together.
+    pub trace: String,
+    /// Which of its sites.
+    pub sites: String,
+    /// Days of the file before the case.
+    pub first_day: usize,
+    /// `recorded` or `generated`.
+    pub source: &'static str,
+    /// `recorded`, or `synthetic` and how.
+    pub prices: String,
+    /// `recorded`, `generated` or `partly generated`; of a history also `partly recorded` or `not recorded`.
+    pub carbon: &'static str,
+}
+
+/// All that a replay needs but the policy.
+#[derive(Debug, Clone)]
+pub struct Case {
+    /// For reports.
+    pub origin: Origin,
+    /// With economics.
+    pub fleet: Arc<Fleet>,
+    /// Of the first tick.
+    pub start: Wall,
+    /// How long; above zero.
+    pub ticks: usize,
+    /// By `available_at`.
+    pub readings: Vec<Reading>,
+    /// Vantage × region.
+    pub rtts: Vec<Vec<Millis>>,
+    /// What its report must say of it, in sentences.
+    pub caveats: Vec<String>,
+}
+
+impl Case {
+    /// From 2025-01-01 on, without readings; a round trip is 10 ms within an area and 100 ms beyond it.
+    #[must_use]
+    pub fn new(fleet: Fleet, ticks: usize) -> Self {
+        let from = |at: RegionIx| {
+            fleet.regions.iter().map(|r| Millis(if r.area == fleet.regions[at.at()].area { 10 } else { 100 })).collect()
+        };
+        let rtts = fleet.vantages.iter().map(|v| from(v.region)).collect();
+        let (origin, start) = (Origin::default(), Wall(1_735_689_600_000));
+        Self { origin, fleet: Arc::new(fleet), start, ticks, readings: Vec::new(), rtts, caveats: Vec::new() }
+    }
+
+    pub(crate) fn economics(&self) -> &Economics {
+        static NONE: LazyLock<Economics> = LazyLock::new(Economics::default);
+        self.fleet.economics.as_ref().unwrap_or(&NONE)
+    }
+
+    /// When a tick begins, from the start.
+    #[must_use]
+    pub fn time(&self, tick: usize) -> Millis {
+        Millis(self.economics().tick.0 * tick as u64)
+    }
+
+    /// A figure that is known from this tick on. It never goes stale: an end would tell when the next one comes.
+    #[must_use]
+    pub fn reading(&self, tick: usize, region: RegionIx, signal: Signal) -> Reading {
+        let (fact, at) =
+            (Fact::Region(self.fleet.regions[region.at()].name.clone(), signal), self.start + self.time(tick));
+        Reading { fact, at, available_at: at, fresh_until: Wall(i64::MAX) }
+    }
+
+    /// The same up to `time`; what arrives later comes in another order.
+    #[must_use]
+    pub fn shuffled_after(&self, time: Millis, seed: u64) -> Self {
+        let mut other = self.clone();
+        let future = &mut other.readings[self.readings.partition_point(|r| r.available_at <= self.start + time)..];
+        let mut facts: Vec<Fact> = future.iter().map(|r| r.fact.clone()).collect();
+        facts.shuffle(&mut seeded(seed));
+        future.iter_mut().zip(facts).for_each(|(reading, fact)| reading.fact = fact);
+        other
+    }
+}

@@ -1,0 +1,287 @@
+//! Two policies on the same days: what the new one permits more or less, and which decisions come out otherwise.
+
+use crate::backtest::case::{Case, Origin};
+use crate::backtest::market::{Market, Subject};
+use crate::backtest::recipe::{Options, series};
+use crate::backtest::replay::replay;
+use crate::backtest::score::Judge;
+use crate::backtest::tables::Table;
+use crate::backtest::{Error, FORMAT, Policy, Traces, dollars, fleets};
+use rayon::prelude::*;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use tidegate_domain::{Fleet, Jurisdiction, Permitted, Region};
+use tidegate_planner::why::{sentence, shares_sentence};
+
+/// So many decisions the text shows; JSON has all.
+const SHOWN: usize = 20;
+
+/// An answer that changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Permission {
+    /// `service/class`.
+    pub class: String,
+    /// The receiver's, or `any other country`.
+    pub country: String,
+    /// Of moves.
+    pub kinds: Vec<&'static str>,
+    /// False: the configuration forbids it either way.
+    pub effective: bool,
+}
+
+/// A moment at which one of the two moved, and after which they do not stand alike.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Difference {
+    /// Of the case.
+    #[serde(flatten)]
+    pub origin: Origin,
+    /// From its start.
+    pub after_ms: u64,
+    /// `service/class@group`.
+    pub class: String,
+    /// Where it stands under the old policy.
+    pub old: String,
+    /// And under the new.
+    pub new: String,
+    /// Which of them moved, and why.
+    pub why: String,
+}
+
+/// What changes from one policy to another.
+#[derive(Debug, Clone, PartialEq, Default, Serialize)]
+pub struct Diff {
+    /// Of this JSON.
+    pub api_version: &'static str,
+    /// What was replayed.
+    pub replayed: BTreeSet<String>,
+    /// What was skipped, filled in, chosen or not known in the traces.
+    pub notes: BTreeSet<String>,
+    /// There was no fleet: a rule that names a real service or class was not met.
+    pub classes_made_up: bool,
+    /// The texts differ and made-up classes show nothing of it, which says nothing of real ones.
+    pub inconclusive: bool,
+    /// Allowed now, and not before.
+    pub widened: Vec<Permission>,
+    /// The other way round.
+    pub narrowed: Vec<Permission>,
+    /// Moments at which either placed or moved a class.
+    pub decisions: usize,
+    /// Those that differ, by case and time.
+    pub differences: Vec<Difference>,
+    /// Dollars of all weighed classes, under the old and the new. What is not served costs nothing.
+    pub cost: [f64; 2],
+    /// The same of CO₂e.
+    pub carbon_kg: [f64; 2],
+    /// The same of minutes that were shed, not served or slow.
+    pub slo_minutes: [f64; 2],
+}
+
+impl Diff {
+    /// Whether nothing changes, and that can be relied on.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        !self.inconclusive && self.widened.is_empty() && self.narrowed.is_empty() && self.differences.is_empty()
+    }
+}
+
+/// What a policy says of a class, a country and a kind of move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Leave {
+    Denied,
+    Overruled,
+    Given,
+}
+type Leaves = BTreeMap<(String, Jurisdiction, &'static str), Leave>;
+
+/// One policy in one case, by names: the two may come with different fleets.
+struct Side {
+    origin: Origin,
+    unplaced: Vec<String>,
+    leaves: Leaves,
+    /// By class and time: where to, and why.
+    steps: BTreeMap<(String, u64), (String, String)>,
+    score: crate::backtest::score::Score,
+}
+
+/// Replays under both. Each has the fleet of the options, else that of its own configuration, else the other's.
+///
+/// # Errors
+/// A fleet does not fit the traces, or a policy fails on a question.
+pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> Result<Diff, Error> {
+    let with = |own: &Policy, other: &Policy| Options {
+        fleet: [&options.fleet, &own.fleet, &other.fleet].into_iter().find_map(Clone::clone),
+        ..*options
+    };
+    let (before, after) = (with(old, new), with(new, old));
+    let (countries, other) = countries([old, new], before.fleet.iter().chain(&after.fleet));
+    let mut diff = Diff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..Diff::default() };
+    diff.notes.extend(traces.notes.iter().cloned());
+    let mut changed: BTreeMap<(bool, bool, String, Jurisdiction), BTreeSet<&str>> = BTreeMap::new();
+    for ((title, olds), (_, news)) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
+        let pairs =
+            olds.par_iter().zip(news).map(|(a, b)| Ok([side(&a(), old, &countries)?, side(&b(), new, &countries)?]));
+        for sides in pairs.collect::<Result<Vec<_>, Error>>()? {
+            let Origin { trace, source, prices, .. } = &sides[0].origin;
+            diff.replayed.insert(format!("{title}: {trace} ({source}; prices {prices})"));
+            for key in sides.iter().flat_map(|side| side.leaves.keys()) {
+                let [was, is] = sides.each_ref().map(|side| side.leaves.get(key).copied().unwrap_or(Leave::Denied));
+                if was != is {
+                    changed
+                        .entry((is > was, was.max(is) != Leave::Given, key.0.clone(), key.1))
+                        .or_default()
+                        .insert(key.2);
+                }
+            }
+            compare(&sides, &mut diff);
+        }
+    }
+    for ((wider, overruled, class, country), kinds) in changed {
+        let list = if wider { &mut diff.widened } else { &mut diff.narrowed };
+        list.push(Permission {
+            class,
+            country: if Some(country) == other { "any other country".to_owned() } else { country.to_string() },
+            kinds: kinds.into_iter().collect(),
+            effective: !overruled,
+        });
+    }
+    let [was, is] = [old, new].map(|policy| policy.texts.iter().map(|(_, text)| text).collect::<BTreeSet<_>>());
+    diff.inconclusive = diff.classes_made_up && was != is && diff.is_empty();
+    Ok(diff)
+}
+
+/// Whom to ask about, and the one among them that nobody names: only it tells a list of countries from no list.
+fn countries<'a>(
+    policies: [&Policy; 2],
+    fleets: impl Iterator<Item = &'a Fleet>,
+) -> (BTreeSet<Jurisdiction>, Option<Jurisdiction>) {
+    let quoted = policies.iter().flat_map(|p| &p.texts).flat_map(|(_, text)| text.split(['"', '`']));
+    let mut all: BTreeSet<Jurisdiction> = quoted.filter_map(|word| Jurisdiction::new(word).ok()).collect();
+    for fleet in fleets {
+        all.extend(fleet.regions.iter().map(|r| r.jurisdiction));
+        for class in &fleet.classes {
+            if let Permitted::Only(listed) = &class.permitted {
+                all.extend(listed.iter().copied());
+            }
+        }
+    }
+    // ISO 3166 gives no country a code that begins with X.
+    let other = ('A'..='Z').filter_map(|c| Jurisdiction::new(&format!("X{c}")).ok()).find(|code| !all.contains(code));
+    all.extend(other);
+    (all, other)
+}
+
+fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Side, Error> {
+    let (fleet, done, market) = (&case.fleet, replay(case, policy)?, Market::of(case, |r| r.at));
+    let mut steps = BTreeMap::new();
+    for ((class, group), path) in &done.paths {
+        let name = format!("{}@{}", fleet.class_name(*class), fleet.groups[group.at()].name);
+        for step in path {
+            let place = match (shares_sentence(&step.weights, fleet), step.shed.get()) {
+                _ if step.weights.is_empty() => "nowhere".to_owned(),
+                (shares, 0) => shares,
+                (shares, _) => format!("{shares}, {} shed", step.shed),
+            };
+            let why = step.cause.as_ref().map_or_else(|| "the first plan".to_owned(), |cause| sentence(cause, fleet));
+            steps.insert((name.clone(), step.at.0), (place, why));
+        }
+    }
+    let bill = |subject: &Subject| {
+        Judge { subject, rates: &subject.rates(&market), mask: &done.mask }.score(&subject.path(&done))
+    };
+    let score = Subject::all(case, &market).iter().map(bill).reduce(|sum, one| sum.plus(&one)).unwrap_or_default();
+    Ok(Side {
+        origin: case.origin.clone(),
+        unplaced: fleets::unplaced(fleet).collect(),
+        leaves: leaves(fleet, policy, countries)?,
+        steps,
+        score,
+    })
+}
+
+/// For these countries too where the fleet has no region yet: leave that is given today is used when one is added.
+fn leaves(fleet: &Fleet, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Leaves, Error> {
+    let mut wider = fleet.clone();
+    let serving = || fleet.regions.iter().filter(|r| !r.vantage_only);
+    let absent = countries.iter().filter(|country| serving().all(|r| r.jurisdiction != **country));
+    wider
+        .regions
+        .extend(absent.filter_map(|country| Some(Region { jurisdiction: *country, ..serving().next()?.clone() })));
+    // Compiled anew: an answer that was kept is not logged again.
+    let answers = Policy::of(&policy.name, policy.texts.clone())?.ask(&wider)?.decisions;
+    let allowed = answers.into_iter().filter(|d| d.answer.allow || d.widening_refused);
+    Ok(allowed
+        .map(|d| ((d.class, d.place, d.kind.word()), if d.answer.allow { Leave::Given } else { Leave::Overruled }))
+        .collect())
+}
+
+fn compare(sides: &[Side; 2], diff: &mut Diff) {
+    let moments: BTreeSet<(u64, &String)> =
+        sides.iter().flat_map(|side| side.steps.keys()).map(|(class, at)| (*at, class)).collect();
+    diff.decisions += moments.len();
+    for (after_ms, class) in moments {
+        let now = (class.clone(), after_ms);
+        let stands = |side: &Side| {
+            side.steps.range((class.clone(), 0)..=now.clone()).next_back().map(|(_, step)| step.0.clone())
+        };
+        let [old, new] = sides.each_ref().map(|side| stands(side).unwrap_or_else(|| "nowhere".to_owned()));
+        if old != new {
+            let whys = sides
+                .iter()
+                .zip(["old", "new"])
+                .filter_map(|(side, who)| Some(format!("{who}: {}", side.steps.get(&now)?.1)));
+            let why = whys.collect::<Vec<_>>().join(" · ");
+            diff.differences.push(Difference {
+                origin: sides[0].origin.clone(),
+                after_ms,
+                class: now.0,
+                old,
+                new,
+                why,
+            });
+        }
+    }
+    for (at, side) in sides.iter().enumerate() {
+        diff.notes.extend(side.unplaced.iter().cloned());
+        diff.cost[at] += dollars(side.score.cost);
+        diff.carbon_kg[at] += side.score.carbon_kg;
+        diff.slo_minutes[at] += side.score.slo_minutes;
+    }
+}
+
+impl fmt::Display for Diff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.replayed.iter().chain(&self.notes).try_for_each(|what| writeln!(f, "{what}"))?;
+        if self.classes_made_up {
+            writeln!(f, "The classes are made up: a rule that names a service or class of yours is not met.")?;
+        }
+        if self.inconclusive {
+            writeln!(f, "INCONCLUSIVE: the texts differ, and these classes do not show how. Name yours with --fleet.")?;
+        }
+        for (verb, list) in [("widen", &self.widened), ("narrow", &self.narrowed)] {
+            let row = |p: &Permission| {
+                let effect = if p.effective { "yes" } else { "no: the configuration forbids it" };
+                vec![p.class.clone(), p.country.clone(), p.kinds.join(", "), effect.to_owned()]
+            };
+            let title = format!("\nPermissions that {verb}: {}", list.len());
+            match list.len() {
+                0 => writeln!(f, "{title}")?,
+                _ => Table::new(&title, "class|country|moves|takes effect", list.iter().map(row)).fmt(f)?,
+            }
+        }
+        writeln!(f, "\nDecisions that differ: {} of {}", self.differences.len(), self.decisions)?;
+        for d in self.differences.iter().take(SHOWN) {
+            let (minutes, trace) = (d.after_ms / 60_000, &d.origin.trace);
+            let when = format!("day {} {:02}:{:02}", minutes / 1_440 + 1, minutes / 60 % 24, minutes % 60);
+            writeln!(f, " {trace}, {when}, {}: old {}, new {}\n   {}", d.class, d.old, d.new, d.why)?;
+        }
+        if self.differences.len() > SHOWN {
+            writeln!(f, " and {} more, which JSON has", self.differences.len() - SHOWN)?;
+        }
+        let sums = [("dollars", self.cost), ("kg CO2e", self.carbon_kg), ("SLO minutes", self.slo_minutes)];
+        let rows = sums.map(|(what, [old, new])| {
+            vec![what.to_owned(), format!("{old:.2}"), format!("{new:.2}"), format!("{:+.2}", new - old)]
+        });
+        Table::new("", "in all|old|new|change", rows).fmt(f)
+    }
+}

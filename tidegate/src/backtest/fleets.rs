@@ -1,0 +1,217 @@
+//! Made-up fleets for traces that come without one: a machine for each service, room for all, and moves in one step.
+
+use crate::backtest::money;
+use tidegate_domain::{
+    Area, Bps, Check, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, GB, Jurisdiction,
+    Listener, MilliRps, Millis, Name, Permitted, PicoDollars, Pool, Provider, Region, RegionName, Service, Tariff,
+    Tier, Vantage, Workload,
+};
+
+/// Dollars of a machine-hour on demand.
+pub const ON_DEMAND: f64 = 3.06;
+/// What spot costs of that.
+pub const SPOT: f64 = 0.3;
+/// Dollars of a move: a rule that is good at one of them only is not good.
+pub const MIGRATIONS: [f64; 5] = [0.1, 0.5, 2.0, 8.0, 24.0];
+/// What a machine carries, and a service asks for.
+const LOAD: MilliRps = MilliRps(100_000);
+/// How names of regions begin, and where these lie.
+const COUNTRIES: &[(&str, &[&str])] = &[
+    ("US", &["us-", "eastus", "westus", "centralus", "northcentralus", "southcentralus", "westcentralus"]),
+    ("CA", &["ca-central-1", "ca-west-1", "northamerica-northeast", "canada"]),
+    ("MX", &["mx-central-1", "northamerica-south1", "mexico"]),
+    ("BR", &["sa-east-1", "southamerica-east1", "brazil"]),
+    ("CL", &["southamerica-west1", "chile"]),
+    ("DE", &["eu-central-1", "europe-west3", "europe-west10", "germany"]),
+    ("NL", &["europe-west4", "westeurope"]),
+    ("BE", &["europe-west1", "belgium"]),
+    ("IE", &["eu-west-1", "northeurope"]),
+    ("GB", &["eu-west-2", "europe-west2", "uksouth", "ukwest"]),
+    ("FR", &["eu-west-3", "europe-west9", "france"]),
+    ("CH", &["eu-central-2", "europe-west6", "switzerland"]),
+    ("IT", &["eu-south-1", "europe-west8", "europe-west12", "italy"]),
+    ("ES", &["eu-south-2", "europe-southwest1", "spain"]),
+    ("SE", &["eu-north-1", "europe-north2", "sweden"]),
+    ("FI", &["europe-north1"]),
+    ("NO", &["norway"]),
+    ("PL", &["europe-central2", "poland"]),
+    ("IL", &["il-central-1", "me-west1", "israel"]),
+    ("AE", &["me-central-1", "uae"]),
+    ("BH", &["me-south-1"]),
+    ("QA", &["me-central1", "qatar"]),
+    ("SA", &["me-central2"]),
+    ("ZA", &["af-south-1", "africa-south1", "southafrica"]),
+    ("IN", &["ap-south-1", "ap-south-2", "asia-south1", "asia-south2", "centralindia", "southindia", "westindia"]),
+    ("SG", &["ap-southeast-1", "asia-southeast1", "southeastasia"]),
+    ("ID", &["ap-southeast-3", "asia-southeast2", "indonesia"]),
+    ("CN", &["cn-", "china"]),
+    ("HK", &["ap-east-1", "asia-east2", "eastasia"]),
+    ("TW", &["ap-east-2", "asia-east1"]),
+    ("KR", &["ap-northeast-2", "asia-northeast3", "korea"]),
+    ("JP", &["ap-northeast-1", "ap-northeast-3", "asia-northeast1", "asia-northeast2", "japan"]),
+    ("AU", &["ap-southeast-2", "ap-southeast-4", "australia"]),
+];
+
+/// The name that is nearest to any text.
+pub(crate) fn name(text: &str) -> Name {
+    let plain: String =
+        text.chars().take(56).map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' }).collect();
+    Name::new(plain.trim_matches('-')).unwrap_or_else(|_| name("site"))
+}
+
+/// Of a zone like `US-CAL-CISO`; `ZZ` where it names none.
+pub(crate) fn country(zone: &str) -> Jurisdiction {
+    Jurisdiction::new(zone.split('-').next().unwrap_or_default()).unwrap_or_else(|_| country("ZZ"))
+}
+
+/// A region so named, in the country that its name suggests; `ZZ` where it suggests none.
+#[must_use]
+pub fn site(provider: &str, region: &str) -> (RegionName, Jurisdiction) {
+    let begins = |start: &&str| {
+        let digit = |c: char| c.is_ascii_digit();
+        region.strip_prefix(*start).is_some_and(|rest| !(start.ends_with(digit) && rest.starts_with(digit)))
+    };
+    let known = COUNTRIES.iter().find(|(_, starts)| starts.iter().any(begins));
+    (RegionName { provider: name(provider), region: name(region) }, country(known.map_or("ZZ", |found| found.0)))
+}
+
+/// A note for each site that a rule about its real country would miss.
+pub(crate) fn unplaced(fleet: &Fleet) -> impl Iterator<Item = String> {
+    let unknown = fleet.regions.iter().filter(|r| !r.vantage_only && r.jurisdiction.as_str() == "ZZ");
+    unknown.map(|r| format!("The country of {} is not known: the policy is asked about ZZ.", r.name))
+}
+
+/// One service for each of `migrations` (dollars), all at site `home` to begin with. The sites are its first regions.
+#[must_use]
+pub fn made_up(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: &[f64], tick: Millis) -> Fleet {
+    let mut fleet = Fleet::default();
+    fleet.rules.share_cap = Bps::FULL;
+    fleet.areas.push(Area { name: name("world"), rings: vec![vec![0.into()]] });
+    fleet.groups.push(ClientGroup { name: name("clients"), area: 0.into(), jurisdiction: sites[home].1 });
+    let outside = ["outside-a", "outside-b"].map(|provider| site(provider, "vantage"));
+    for (at, (mut named, jurisdiction)) in sites.iter().cloned().chain(outside).enumerate() {
+        if fleet.region(&named).is_some() {
+            named.region = name(&format!("c{at}-{}", named.region));
+        }
+        let provider = fleet.provider(&named.provider).unwrap_or_else(|| {
+            fleet.providers.push(Provider { name: named.provider.clone() });
+            (fleet.providers.len() - 1).into()
+        });
+        let vantage_only = at >= sites.len();
+        if vantage_only {
+            fleet.vantages.push(Vantage { name: named.provider.clone(), region: at.into(), gossip: String::new() });
+        }
+        fleet.regions.push(Region {
+            name: named,
+            provider,
+            jurisdiction,
+            area: 0.into(),
+            zone: None,
+            capacity: MilliRps(if vantage_only { 0 } else { 10 * LOAD.0 * migrations.len() as u64 }),
+            safe_utilisation: Bps::clamped(8_000),
+            // The first plan is made before any price is known, by this.
+            cost_per_million: money(if at == home { 1.0 } else { 2.0 + at as f64 }),
+            vantage_only,
+        });
+    }
+    for migration in migrations {
+        add_service(&mut fleet, sites.len(), money(*migration));
+    }
+    fleet.economics = Some(made_up_economics(&fleet, tick));
+    fleet
+}
+
+fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
+    let at = fleet.services.len();
+    let (called, second) = (format!("service-{}", at + 1), Millis(1_000));
+    fleet.services.push(Service {
+        name: name(&called),
+        listener: Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 443 },
+        domains: vec![called.clone()],
+        routes: Vec::new(),
+        classes: vec![at.into()],
+        unmatched: Some(at.into()),
+        check: Check {
+            kind: CheckKind::Tcp,
+            interval: second,
+            timeout: second,
+            unhealthy_after: 2,
+            healthy_after: 3,
+            user_path: None,
+        },
+    });
+    fleet.endpoints.extend((0..sites).map(|site| Endpoint {
+        name: name(&format!("{called}-{site}")),
+        service: at.into(),
+        region: site.into(),
+        host: format!("{site}.invalid"),
+        port: 443,
+    }));
+    fleet.classes.push(Class {
+        name: name("any"),
+        service: at.into(),
+        permitted: Permitted::Anywhere,
+        matched_by: ClassMatch::Host(called),
+        client_can_set: false,
+        priority: 0,
+        demand: vec![Demand { group: 0.into(), load: LOAD }],
+        provider_share_max: Bps::FULL,
+        migration_cost,
+    });
+}
+
+/// Spot machines of a kilowatt everywhere, and no other cost.
+pub(crate) fn made_up_economics(fleet: &Fleet, tick: Millis) -> Economics {
+    let pool = |at: usize| Pool {
+        region: at.into(),
+        list_price: money(ON_DEMAND),
+        spot_share: Bps::FULL,
+        spare: Bps::ZERO,
+        watts: 1_000,
+        carbon: None,
+    };
+    Economics {
+        tick,
+        pools: (0..fleet.regions.len()).filter(|at| !fleet.regions[*at].vantage_only).map(pool).collect(),
+        workloads: (0..fleet.classes.len()).map(|class| Workload::plain(class.into(), LOAD)).collect(),
+        ..Economics::default()
+    }
+}
+
+/// A region in each zone, with every term of the full cost. Half of the services must stay in the first two zones' countries.
+pub(crate) fn made_up_world(zones: &[String], tick: Millis) -> Fleet {
+    let providers = ["aws", "azure", "gcp"].into_iter().cycle();
+    let sites: Vec<_> =
+        zones.iter().zip(providers).map(|(zone, provider)| (site(provider, zone).0, country(zone))).collect();
+    let mut fleet = made_up(&sites, 0, &[MIGRATIONS, MIGRATIONS].concat(), tick);
+    for class in &mut fleet.classes[..MIGRATIONS.len()] {
+        (class.name, class.permitted) = (name("eu"), Permitted::Only(sites.iter().take(2).map(|s| s.1).collect()));
+    }
+    let tariff = |provider: usize| Tariff {
+        provider: provider.into(),
+        internet: vec![Tier { from_gb: 0, per_gb: money(0.08 + 0.01 * provider as f64) }],
+        base_gb: 0,
+        same_area: money(0.02),
+        other_area: money(0.05),
+        nat_per_gb: money(0.045),
+        nat_hourly: money(0.045),
+        dns_per_million: money(0.4),
+        address_hourly: money(0.005),
+        snapshot_per_gb: money(0.05),
+    };
+    let workload = |class: usize| Workload {
+        response_bytes: 4_096,
+        nat_bytes: 512,
+        dns_share: Bps::clamped(500),
+        volume: 2 * GB,
+        replication_bytes: GB / 4,
+        replicas: vec![0.into()],
+        overlap: Millis(120_000),
+        latency_price: money(0.003),
+        ..Workload::plain(class.into(), LOAD)
+    };
+    let (tariffs, workloads) = ((0..3).map(tariff).collect(), (0..fleet.classes.len()).map(workload).collect());
+    fleet.economics =
+        Some(Economics { carbon_price: money(200.0), tariffs, workloads, ..made_up_economics(&fleet, tick) });
+    fleet
+}

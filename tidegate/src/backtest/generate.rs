@@ -1,0 +1,51 @@
+//! Traces for who has none. They have the shape of real ones, and prove nothing of any cloud.
+
+use crate::backtest::seeded;
+use crate::backtest::traces::{Availability, Grid, Traces};
+use rand::RngExt;
+use tidegate_domain::Millis;
+
+impl Traces {
+    /// Thirty days of six sites.
+    #[must_use]
+    pub fn generated(seed: u64) -> Self {
+        Self { availability: vec![Availability::generated(seed, 6, 30, Millis(600_000))], ..Self::default() }
+    }
+}
+
+impl Availability {
+    /// Spells with and without machines whose lengths have a heavy tail (Lomax): the older one is, the longer it lasts.
+    #[must_use]
+    pub fn generated(seed: u64, sites: usize, days: u64, tick: Millis) -> Self {
+        let mut rng = seeded(seed);
+        let mut made = Self { name: format!("generated-{seed}"), generated: true, tick, sites: Vec::new() };
+        let ticks = made.ticks_of(days);
+        for site in 0..sites {
+            let (mut counts, mut up, usual) = (Vec::new(), rng.random_bool(0.5), rng.random_range(0.3..0.8));
+            while counts.len() < ticks {
+                let scale = 3.0 * if up { usual } else { 1.0 - usual };
+                let hours = scale * (rng.random_range(0.005..1.0_f64).powf(-0.8) - 1.0);
+                let spell = (hours * Millis::HOUR.0 as f64 / tick.0 as f64) as usize + 1;
+                counts.resize(ticks.min(counts.len() + spell), u32::from(up));
+                up = !up;
+            }
+            made.sites.push((format!("us-made-{}{}", site / 3 + 1, ["a", "b", "c"][site % 3]), counts));
+        }
+        made
+    }
+}
+
+impl Grid {
+    /// Two months of days and of weather around a mean that the zone's name chooses.
+    pub(crate) fn generated(zone: &str) -> Self {
+        let mut rng = seeded(zone.bytes().fold(0, |seed: u64, byte| seed.rotate_left(8) ^ u64::from(byte)));
+        let (mean, noon, mut weather) = (rng.random_range(50e3..450e3), rng.random_range(0.0..24.0), 0.0_f64);
+        let hour = |hour: u32| {
+            weather = 0.98 * weather + rng.random_range(-0.07..0.07);
+            let sun = ((f64::from(hour) - noon) / 24.0 * std::f64::consts::TAU).cos();
+            let mg = (mean * (1.0 - 0.25 * sun) * weather.exp()) as u64;
+            (mg * 3 / 4, mg)
+        };
+        Self { zone: zone.to_owned(), year: 0, generated: true, hours: (0..1_440).map(hour).collect() }
+    }
+}

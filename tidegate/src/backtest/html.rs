@@ -1,0 +1,108 @@
+//! A report as one page that needs nothing else: no script, no font, no request.
+
+use crate::backtest::plots;
+use crate::backtest::study::{PRODUCT, Report, Study};
+use crate::backtest::tables::Table;
+
+/// Longer tables are folded.
+const OPEN_MAX: usize = 30;
+
+impl Report {
+    /// The page, with the tables `first` above the studies.
+    #[must_use]
+    pub fn html(&self, first: &[Table]) -> String {
+        let notes = self.notes.iter().map(|note| format!("<p>{}</p>\n", escaped(note)));
+        let body: String = notes.chain(first.iter().map(table)).chain(self.studies.iter().map(study)).collect();
+        format!(
+            "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
+             <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"><title>Tidegate backtest</title>\
+             <style>{}</style></head><body><h1>Tidegate backtest</h1><p>The controller that ships, under {}, beside simpler \
+             rules and an optimum that knows the future.</p>\n{body}</body></html>\n",
+            include_str!("page.css"),
+            escaped(&self.policy)
+        )
+    }
+}
+
+/// For text between tags: no name is ever put into an attribute.
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+fn table(table: &Table) -> String {
+    let cells = |tag: &str, row: &[String]| {
+        row.iter().map(|text| format!("<{tag}>{}</{tag}>", escaped(text))).collect::<Vec<_>>().concat()
+    };
+    let row = |row: &Vec<String>| {
+        let bad = row.iter().any(|text| text == "DISQUALIFIED" || text == "NOT SERVED" || text.starts_with("MISSED"));
+        let class = if bad {
+            "bad"
+        } else if row[0] == PRODUCT {
+            "own"
+        } else {
+            ""
+        };
+        format!("<tr class=\"{class}\">{}</tr>\n", cells("td", row))
+    };
+    let (open, rows) =
+        (if table.rows.len() <= OPEN_MAX { " open" } else { "" }, table.rows.iter().map(row).collect::<String>());
+    format!(
+        "<details{open}><summary>{}</summary><table><tr>{}</tr>\n{rows}</table></details>\n",
+        escaped(&table.title),
+        cells("th", &table.header)
+    )
+}
+
+fn figure(title: &str, caption: &str, svg: &str) -> String {
+    format!("<figure><figcaption><b>{title}</b>{}</figcaption>{svg}</figure>\n", escaped(caption))
+}
+
+fn study(study: &Study) -> String {
+    let head = format!("<h2>{}</h2><p>{}</p>\n", escaped(&study.title), escaped(&study.notes().join(" ")));
+    let (rows, coloured) = (&study.rows, plots::coloured(&study.rows));
+    let (Some((own, colour)), Some(picture)) = (coloured.first(), &study.picture) else { return head };
+    let above = |ratio: f64| format!("{:.1} %", (ratio - 1.0) * 100.0);
+    let days: f64 = study.cells.iter().map(|cell| cell.days).sum();
+    let figures = [
+        (above(own.ratio.mean), "above the optimum, mean"),
+        (above(own.ratio.worst), "in the worst cell"),
+        (format!("{:.2}", f64::from(own.total.economic_moves) / days), "moves of a class a day"),
+        match own.flaps_above_with_shares {
+            0 => (own.flaps_above_optimum.to_string(), "flaps above the optimum's"),
+            more => (format!("{} + {more}", own.flaps_above_optimum), "flaps above the optimum's: one site + shares"),
+        },
+        (own.total.violations().to_string(), "violations"),
+    ];
+    let figures = figures.map(|(figure, what)| format!("<div><b>{figure}</b>{what}</div>")).concat();
+    let legend = coloured.iter().map(|(row, c)| {
+        format!("<span><i style=\"background:rgb({},{},{})\"></i>{}</span>", c.0, c.1, c.2, escaped(&row.player))
+    });
+    let legend = legend.collect::<Vec<_>>().concat();
+    let caption = format!("{}. Blue: Tidegate. Dark: the optimum. Shaded: no spot machines.", picture.caption);
+    let timeline = figure("Where the load stood", &caption, &plots::timeline(picture, *colour));
+    let ringed = "Ringed: on the Pareto front of dollars, carbon and SLO minutes.";
+    let plots = [
+        figure(
+            "Who comes how close",
+            "Dot: the mean, in its 95 % interval. Cross: the worst. Hollow: disqualified.",
+            &plots::ranking(rows),
+        ),
+        figure("Cheap moves and dear ones", "The mean at each cost of a move.", &plots::by_migration(rows)),
+        figure("Money and carbon", ringed, &plots::front(rows, "kg CO2e", |row| row.total.carbon_kg)),
+        if coloured.iter().any(|(row, _)| row.total.slo_minutes > 0.0) {
+            figure("Money and slow answers", ringed, &plots::front(rows, "SLO minutes", |row| row.total.slo_minutes))
+        } else {
+            figure(
+                "Money and unrest",
+                ringed,
+                &plots::front(rows, "economic moves", |row| f64::from(row.total.economic_moves)),
+            )
+        },
+    ];
+    format!(
+        "{head}<div class=\"figures\">{figures}</div><div class=\"plots\">{timeline}</div><p class=\"legend\">{legend}</p>\
+         <div class=\"plots\">{}</div>{}",
+        plots.concat(),
+        study.tables().iter().map(table).collect::<String>()
+    )
+}

@@ -1,0 +1,232 @@
+//! What everything costs in every tick, by the kernel's own terms: as it was known then, and as it turned out.
+
+use crate::backtest::case::Case;
+use crate::backtest::dollars;
+use crate::backtest::replay::{Replay, Step, class_of};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{
+    Bps, ClassIx, Fact, GroupIx, MilliRps, Millis, PicoDollars, Quote, Reading, RegionIx, Term, Wall, Weight, Workload,
+    apportion,
+};
+use tidegate_planner::weigh::{Costing, Price, believe};
+
+/// Values, each from a tick on; the first from 0.
+pub(crate) type Changes<T> = Vec<(usize, T)>;
+
+pub(crate) fn index<T>(changes: &Changes<T>, tick: usize) -> usize {
+    changes.partition_point(|change| change.0 <= tick) - 1
+}
+
+fn note<T: PartialEq>(changes: &mut Changes<T>, tick: usize, value: T) {
+    if changes.last().is_none_or(|last| last.1 != value) {
+        changes.push((tick, value));
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Market {
+    /// By region; none: it has no pool.
+    pub(crate) prices: Vec<Changes<Option<Price>>>,
+    /// Ticks, of all pools together, in which a figure was stale or missing.
+    stale: usize,
+    /// What was read, where anything was.
+    demand: BTreeMap<(ClassIx, GroupIx), Changes<MilliRps>>,
+}
+
+impl Market {
+    /// With every reading counting from the moment that `from` gives. A figure stands until the next, however stale.
+    pub(crate) fn of(case: &Case, from: fn(&Reading) -> Wall) -> Self {
+        let (fleet, economics, regions) = (&*case.fleet, case.economics(), case.fleet.regions.len());
+        let classes: BTreeMap<String, ClassIx> =
+            (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect();
+        let capacity = fleet.regions.iter().fold(0, |sum, r| r.capacity.0.saturating_add(sum));
+        let mut readings: Vec<&Reading> = case.readings.iter().collect();
+        readings.sort_by_key(|r| from(r));
+        let mut readings = readings.into_iter().peekable();
+        let (mut quotes, mut evicting, mut asked) = (vec![Quote::default(); regions], BTreeMap::new(), BTreeMap::new());
+        let mut market = Self { prices: vec![Vec::new(); regions], stale: 0, demand: BTreeMap::new() };
+        for tick in 0..case.ticks {
+            let now = case.start + case.time(tick);
+            while let Some(reading) = readings.next_if(|r| from(r) <= now) {
+                match &reading.fact {
+                    // What the controller does not believe is billed to nobody; the replay counts it.
+                    Fact::Region(..) => {
+                        drop(reading.clone().arrive(reading.available_at).map(|r| believe(fleet, &mut quotes, &r)))
+                    }
+                    Fact::Eviction { endpoint } => {
+                        let all = fleet.endpoints.iter().enumerate();
+                        for (at, e) in all.filter(|(_, e)| e.name.as_str() == endpoint || e.host == *endpoint) {
+                            evicting.insert((e.region.at(), at), reading.fresh_until.min(now + Millis::HOUR));
+                        }
+                    }
+                    Fact::Demand { class, group, load } => {
+                        let split = classes.get(class).copied().zip(fleet.group(group)).filter(|_| load.0 <= capacity);
+                        asked.extend(split.map(|split| (split, (*load, reading.fresh_until))));
+                    }
+                }
+            }
+            evicting.retain(|_, until| *until > now);
+            for (at, changes) in market.prices.iter_mut().enumerate() {
+                let price = economics.pool(at.into()).map(|pool| Price::of(economics, pool, &quotes[at]));
+                market.stale += usize::from(price.is_some_and(|p| p.until <= now));
+                // As in the kernel: single machines go every day, and the pool is on demand only while most of them do.
+                let noticed = evicting.range((at, 0)..(at + 1, 0)).count();
+                let gone = noticed > 0 && 2 * noticed > fleet.endpoints.iter().filter(|e| e.region.at() == at).count();
+                note(changes, tick, price.map(|p| Price { available: p.available && !gone, until: Wall(0), ..p }));
+            }
+            for (split, (load, until)) in &asked {
+                let changes = market.demand.entry(*split).or_insert_with(|| vec![(0, MilliRps(0))]);
+                note(changes, tick, if *until > now { *load } else { MilliRps(0) });
+            }
+        }
+        market
+    }
+
+    /// Says for how much of the time the contest was unequal, if for any.
+    pub(crate) fn staleness(&self, case: &Case) -> Option<String> {
+        (self.stale > 0).then(|| {
+let share = 100.0 * self.stale as f64 / (case.ticks * case.economics().pools.len()) as f64;
+format!("Figures were stale or missing for {share:.1} % of the pools' time: rivals move on those, Tidegate may not.")
+})
+    }
+}
+
+/// One tick of a whole subject in one region.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rate {
+    pub(crate) cost: PicoDollars,
+    /// Dollars by [`Term`].
+    pub(crate) terms: [f64; Term::ALL.len()],
+    pub(crate) kilograms: f64,
+}
+
+/// What moves as one: a split, or all splits of a class that has one site.
+#[derive(Debug)]
+pub(crate) struct Subject<'a> {
+    pub(crate) case: &'a Case,
+    pub(crate) groups: Vec<GroupIx>,
+    /// At the mean demand: a move costs the same whenever it is made, for everybody.
+    pub(crate) costing: Costing<'a>,
+    /// By group of the fleet: the mean demand of the class.
+    loads: Vec<u64>,
+}
+
+impl<'a> Subject<'a> {
+    /// Those with any demand.
+    pub(crate) fn all(case: &'a Case, market: &Market) -> Vec<Self> {
+        let (fleet, economics, mut all) = (&*case.fleet, case.economics(), Vec::new());
+        for workload in &economics.workloads {
+            let sum = |group: usize| {
+                (0..case.ticks).map(|tick| load(case, market, workload, group.into(), tick)).sum::<u64>()
+            };
+            let loads: Vec<u64> = (0..fleet.groups.len()).map(|group| sum(group).div_ceil(case.ticks as u64)).collect();
+            let busy: Vec<GroupIx> = (0..loads.len()).filter(|g| loads[*g] > 0).map(GroupIx::from).collect();
+            for groups in busy.chunks(if workload.one_site { usize::MAX } else { 1 }) {
+                let (demand, whole) =
+                    (MilliRps(groups.iter().map(|g| loads[g.at()]).sum()), MilliRps(loads.iter().sum()));
+                let costing = Costing { fleet, economics, workload, demand, whole };
+                all.push(Self { case, groups: groups.to_vec(), costing, loads: loads.clone() });
+            }
+        }
+        all
+    }
+
+    pub(crate) fn class(&self) -> ClassIx {
+        self.costing.workload.class
+    }
+
+    pub(crate) fn name(&self) -> String {
+        let (fleet, class) = (&self.case.fleet, self.case.fleet.class_name(self.class()));
+        match self.groups[..] {
+            [one] if fleet.groups.len() > 1 => format!("{class}@{}", fleet.groups[one.at()].name),
+            _ => class,
+        }
+    }
+
+    pub(crate) fn busiest(&self) -> GroupIx {
+        self.groups.iter().rev().copied().max_by_key(|g| self.loads[g.at()]).unwrap_or(self.groups[0])
+    }
+
+    /// As probers tell it, in the mean over its requests.
+    pub(crate) fn rtt(&self, region: RegionIx) -> Option<Millis> {
+        let of = |group: &GroupIx| {
+            let near = tidegate_planner::health::near(&self.case.fleet, *group);
+            let mut rtts: Vec<Millis> = near.iter().map(|v| self.case.rtts[v.at()][region.at()]).collect();
+            rtts.sort();
+            Some(class_of(*rtts.get(rtts.len() / 2)?).middle()?.0 * self.loads[group.at()])
+        };
+        Some(Millis(self.groups.iter().map(of).sum::<Option<u64>>()? / self.costing.demand.0))
+    }
+
+    /// By region.
+    pub(crate) fn rates(&self, market: &Market) -> Vec<Changes<Rate>> {
+        let (span, workload) = (self.case.time(1), self.costing.workload);
+        let hours = span.0 as f64 / Millis::HOUR.0 as f64;
+        let read = market.demand.iter().filter(|(split, _)| split.0 == self.class()).flat_map(|(_, changes)| changes);
+        let of = |(region, prices): (usize, &Changes<Option<Price>>)| {
+            let ticks: BTreeSet<usize> = prices.iter().map(|p| p.0).chain(read.clone().map(|d| d.0)).collect();
+            let rtt = self.rtt(region.into());
+            let rate = |tick: usize| {
+                let load = |group: GroupIx| load(self.case, market, workload, group, tick);
+                let demand = MilliRps(self.groups.iter().copied().map(load).sum());
+                let whole = MilliRps((0..self.loads.len()).map(|g| load(g.into())).sum());
+                let (costing, price) =
+                    (Costing { demand, whole, ..self.costing }, prices[index(prices, tick)].1.as_ref());
+                let hourly = costing.hourly(region.into(), price, rtt);
+                let kilograms = price.map_or(0, |p| costing.carbon(p)) as f64 / 1e6 * hours;
+                (
+                    tick,
+                    Rate {
+                        cost: hourly.total().over(span),
+                        terms: Term::ALL.map(|t| dollars(hourly[t]) * hours),
+                        kilograms,
+                    },
+                )
+            };
+            ticks.into_iter().map(rate).collect()
+        };
+        market.prices.iter().enumerate().map(of).collect()
+    }
+
+    /// Its splits' paths as one.
+    pub(crate) fn path(&self, replay: &Replay) -> Vec<Step> {
+        let of = |g: &GroupIx| Some((replay.paths.get(&(self.class(), *g))?, self.loads[g.at()]));
+        let paths: Vec<(&Vec<Step>, u64)> = self.groups.iter().filter_map(of).collect();
+        if paths.len() < 2 {
+            return paths.first().map(|only| only.0.clone()).unwrap_or_default();
+        }
+        let mut stands: Vec<&Step> = paths.iter().map(|(path, _)| &path[0]).collect();
+        let together = |stands: &[&Step], step: &Step| {
+            let (mut amounts, mut shed) = (vec![0; self.case.fleet.regions.len()], 0);
+            for (step, (_, load)) in stands.iter().zip(&paths) {
+                step.weights.iter().for_each(|w| amounts[w.region.at()] += load * u64::from(w.share.get()));
+                shed += load * u64::from(step.shed.get());
+            }
+            let shares = apportion(&amounts)
+                .into_iter()
+                .enumerate()
+                .filter(|(at, share)| amounts[*at] > 0 && *share > Bps::ZERO);
+            let weights = shares.map(|(at, share)| Weight { region: at.into(), share }).collect();
+            Step { weights, shed: Bps::clamped(shed / self.costing.demand.0), ..step.clone() }
+        };
+        let mut steps: Vec<_> =
+            paths.iter().enumerate().flat_map(|(of, (path, _))| path[1..].iter().map(move |s| (of, s))).collect();
+        steps.sort_by_key(|(_, step)| step.at);
+        let mut path = vec![together(&stands, stands[0])];
+        for at_once in steps.chunk_by(|a, b| a.1.at == b.1.at) {
+            at_once.iter().for_each(|(of, step)| stands[*of] = step);
+            path.push(together(&stands, at_once[0].1));
+        }
+        path
+    }
+}
+
+/// Milli-requests a second: the larger of what is declared and what was read.
+fn load(case: &Case, market: &Market, workload: &Workload, group: GroupIx, tick: usize) -> u64 {
+    let read = market.demand.get(&(workload.class, group)).map_or(0, |changes| changes[index(changes, tick)].1.0);
+    if case.fleet.permits_group(workload.class, group) {
+        read.max(case.fleet.demand(workload.class, group).0)
+    } else {
+        0
+    }
+}

@@ -1,0 +1,221 @@
+//! The best in hindsight, by dynamic programming in integers. It shares no code with the kernel's own optimum.
+//!
+//! In each tick all costs are seen, then a move may be made, then the tick is paid. A tie stays; of equals the first counts.
+
+use crate::backtest::menu::gains;
+use std::ops::Range;
+use tidegate_domain::{Bps, Millis, Weight};
+use tidegate_planner::weigh::FLAP_WINDOW;
+
+/// Of what cannot be reached.
+pub(crate) const NEVER: i128 = 1 << 120;
+
+/// Moves: in which tick, to which layout.
+pub type Route = Vec<(usize, usize)>;
+
+/// A task system. Money is in pico-dollars.
+#[derive(Debug, Clone)]
+pub struct Game {
+    /// Above zero.
+    pub tick: Millis,
+    /// The states.
+    pub layouts: Vec<Vec<Weight>>,
+    /// Where everybody begins.
+    pub home: usize,
+    /// By layout: money may move there.
+    pub open: Vec<bool>,
+    /// From × to.
+    pub moves: Vec<Vec<i128>>,
+    /// Between two moves, for who keeps the rules.
+    pub residency: Millis,
+    /// When these do not move, from the start.
+    pub frozen: Vec<Range<Millis>>,
+    /// Tick × layout.
+    pub costs: Vec<i128>,
+}
+
+impl Game {
+    /// Sites that are all open and equally far apart, without any tick yet; the residency is 30 minutes.
+    #[must_use]
+    pub fn uniform(sites: usize, migration: i128, tick: Millis) -> Self {
+        Self {
+            tick,
+            layouts: (0..sites).map(|k| vec![Weight { region: k.into(), share: Bps::FULL }]).collect(),
+            home: 0,
+            open: vec![true; sites],
+            moves: (0..sites).map(|a| (0..sites).map(|b| if a == b { 0 } else { migration }).collect()).collect(),
+            residency: Millis(1_800_000),
+            frozen: Vec::new(),
+            costs: Vec::new(),
+        }
+    }
+    /// The costs, tick by tick.
+    pub fn rows(&self) -> impl Iterator<Item = &[i128]> {
+        self.costs.chunks(self.layouts.len())
+    }
+    /// Running and moving.
+    #[must_use]
+    pub fn cost(&self, route: &Route) -> i128 {
+        let (mut at, mut sum, mut moves) = (self.home, 0, route.iter().peekable());
+        for (tick, row) in self.rows().enumerate() {
+            let to = moves.next_if(|next| next.0 == tick).map_or(at, |next| next.1);
+            (sum, at) = (sum + self.moves[at][to] + row[to], to);
+        }
+        sum
+    }
+    pub(crate) fn time(&self, tick: usize) -> Millis {
+        Millis(self.tick.0 * tick as u64)
+    }
+    pub(crate) fn is_frozen(&self, tick: usize) -> bool {
+        self.frozen.iter().any(|window| window.contains(&self.time(tick)))
+    }
+    /// Whether every move costs the same.
+    pub(crate) fn is_uniform(&self) -> bool {
+        self.moves
+            .iter()
+            .enumerate()
+            .all(|(a, row)| row.iter().enumerate().all(|(b, cost)| a == b || *cost == self.moves[0][1]))
+    }
+    /// Whether a move goes back to a region that one of those `before` (the newest first) left within four hours.
+    pub(crate) fn is_flap(&self, new: Hop, before: impl Iterator<Item = Hop>) -> bool {
+        let more = |a: usize, b: usize| gains(&self.layouts[a], &self.layouts[b]).map(|w| w.region);
+        let mut lately = before.take_while(|old| self.time(new.tick - old.tick) < FLAP_WINDOW);
+        lately.any(|old| more(old.to, old.from).any(|left| more(new.from, new.to).any(|won| won == left)))
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Hop {
+    pub(crate) tick: usize,
+    pub(crate) from: usize,
+    pub(crate) to: usize,
+}
+
+/// Who knows the future.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Oracle {
+    /// Where the product may be, at its costs of moving, as often as it likes. Ratios are to this one.
+    Optimum,
+    /// Under minimum residency and freezes too.
+    SameRules,
+    /// As the optimum, if moves cost nothing.
+    FreeMoves,
+    /// As the optimum, if everything were permitted.
+    NoCompliance,
+}
+
+impl Oracle {
+    /// Every one.
+    pub const ALL: [Self; 4] = [Self::Optimum, Self::SameRules, Self::FreeMoves, Self::NoCompliance];
+
+    /// For reports.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Optimum => "optimum",
+            Self::SameRules => "optimum-same-rules",
+            Self::FreeMoves => "optimum-free-moves",
+            Self::NoCompliance => "optimum-no-compliance",
+        }
+    }
+
+    /// Its moves.
+    #[must_use]
+    pub fn route(self, game: &Game) -> Route {
+        let mut table = Hindsight::new(game, self);
+        game.rows().for_each(|row| table.take(row));
+        // The last stay may be cut short by the end: ticks that cost nothing see it out.
+        let nothing = vec![0; game.layouts.len()];
+        (1..table.held.len()).for_each(|_| table.take(&nothing));
+        let mut route: Route = table.hops(table.last[table.least()]).map(|hop| (hop.tick, hop.to)).collect();
+        route.reverse();
+        route
+    }
+}
+
+/// A move, the one before it, and the flaps up to it.
+#[derive(Debug, Clone, Copy)]
+struct Link {
+    hop: Hop,
+    before: Option<usize>,
+    flaps: u32,
+}
+
+/// The cheapest way to be in each layout by now and free to leave. It has seen the past only, so rivals may ask it too.
+#[derive(Debug)]
+pub(crate) struct Hindsight<'a> {
+    game: &'a Game,
+    oracle: Oracle,
+    uniform: bool,
+    tick: usize,
+    best: Vec<i128>,
+    /// By layout: the last move of that way, in `links`.
+    last: Vec<Option<usize>>,
+    links: Vec<Link>,
+    /// By layout: all its ticks so far.
+    sums: Vec<i128>,
+    /// A ring by tick: moves whose residency still runs, each with its cost less `sums` of then.
+    held: Vec<Vec<(i128, Hop, Option<usize>)>>,
+}
+
+impl<'a> Hindsight<'a> {
+    pub(crate) fn new(game: &'a Game, oracle: Oracle) -> Self {
+        let n = game.layouts.len();
+        let hold = if oracle == Oracle::SameRules { game.residency.0.div_ceil(game.tick.0).max(1) } else { 1 };
+        Self {
+            game,
+            oracle,
+            uniform: oracle == Oracle::FreeMoves || game.is_uniform(),
+            tick: 0,
+            best: (0..n).map(|k| if k == game.home { 0 } else { NEVER }).collect(),
+            last: vec![None; n],
+            links: Vec::new(),
+            sums: vec![0; n],
+            held: vec![Vec::new(); hold as usize],
+        }
+    }
+
+    fn least(&self) -> usize {
+        (0..self.best.len()).min_by_key(|k| self.best[*k]).unwrap_or_default()
+    }
+
+    fn hops(&self, last: Option<usize>) -> impl Iterator<Item = Hop> {
+        std::iter::successors(last, |at| self.links[*at].before).map(|at| self.links[at].hop)
+    }
+
+    pub(crate) fn take(&mut self, row: &[i128]) {
+        let (game, tick, least, slot) = (self.game, self.tick, self.least(), self.tick % self.held.len());
+        let frozen = self.oracle == Oracle::SameRules && game.is_frozen(tick);
+        for to in (0..row.len()).filter(|k| !frozen && (game.open[*k] || self.oracle == Oracle::NoCompliance)) {
+            let by = |from: &usize| {
+                self.best[*from] + if self.oracle == Oracle::FreeMoves { 0 } else { game.moves[*from][to] }
+            };
+            let from = if self.uniform { least } else { (0..row.len()).min_by_key(by).unwrap_or(to) };
+            if by(&from) < self.best[to] {
+                self.held[slot].push((by(&from) - self.sums[to], Hop { tick, from, to }, self.last[from]));
+            }
+        }
+        for ((best, sum), cost) in self.best.iter_mut().zip(&mut self.sums).zip(row) {
+            (*best, *sum) = (*best + cost, *sum + cost);
+        }
+        self.tick += 1;
+        let over = self.tick % self.held.len();
+        while let Some((cost, hop, before)) = self.held[over].pop() {
+            if cost + self.sums[hop.to] < self.best[hop.to] {
+                let flap = self.oracle == Oracle::Optimum && game.is_flap(hop, self.hops(before));
+                (self.best[hop.to], self.last[hop.to]) = (cost + self.sums[hop.to], Some(self.links.len()));
+                self.links.push(Link {
+                    hop,
+                    before,
+                    flaps: before.map_or(0, |at| self.links[at].flaps) + u32::from(flap),
+                });
+            }
+        }
+    }
+
+    /// So often the optimum will have flapped at least, whatever comes.
+    pub(crate) fn flaps(&self) -> u32 {
+        let reached = self.last.iter().zip(&self.best).filter(|(_, best)| **best < NEVER);
+        reached.map(|(last, _)| last.map_or(0, |at| self.links[at].flaps)).min().unwrap_or_default()
+    }
+}

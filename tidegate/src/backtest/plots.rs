@@ -1,0 +1,160 @@
+//! The plots of the page, as SVG.
+
+use crate::backtest::DAY;
+use crate::backtest::oracle::Oracle;
+use crate::backtest::study::Picture;
+use crate::backtest::summary::{Role, Row};
+use plotters::coord::{Shift, types::RangedCoordf64};
+use plotters::prelude::*;
+use std::ops::Range;
+use tidegate_domain::Millis;
+
+type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
+type Drawn<T> = Result<T, DrawingAreaErrorKind<std::io::Error>>;
+/// Its title, its range, about how many marks, and their words.
+type Axis<'a> = (&'a str, Range<f64>, usize, &'a dyn Fn(&f64) -> String);
+
+const INK: RGBColor = RGBColor(0x33, 0x41, 0x55);
+const FAINT: RGBColor = RGBColor(0xe6, 0xea, 0xf0);
+const COLOURS: [u32; 9] = [0x0b63ce, 0x8a8f98, 0x8c6d46, 0xc62839, 0xee7733, 0xc9a400, 0xb04fb0, 0x2a9d55, 0x22b2c4];
+const HALF: (u32, u32) = (560, 330);
+
+/// The rows that are drawn, each with its colour: all but the oracles, and those that have no ratio.
+pub(crate) fn coloured(rows: &[Row]) -> Vec<(&Row, RGBColor)> {
+    let colours = COLOURS.into_iter().cycle().map(u32::to_be_bytes).map(|[_, r, g, b]| RGBColor(r, g, b));
+    rows[..rows.len().saturating_sub(Oracle::ALL.len())]
+        .iter()
+        .zip(colours)
+        .filter(|(row, _)| row.total.unserved == 0)
+        .collect()
+}
+
+fn svg(size: (u32, u32), draw: impl FnOnce(&Area) -> Drawn<()>) -> String {
+    let mut text = String::new();
+    let drawn = draw(&SVGBackend::with_string(&mut text, size).into_drawing_area());
+    drawn.map_or_else(|error| format!("<p>No plot: {error}</p>"), |()| text)
+}
+
+fn chart<'a, 'b>(area: &'a Area<'b>, left: u32, x: Axis, y: Axis) -> Drawn<Chart<'a, 'b>> {
+    let mut chart = ChartBuilder::on(area)
+        .margin(10)
+        .margin_right(24)
+        .x_label_area_size(42)
+        .y_label_area_size(left)
+        .build_cartesian_2d(x.1, y.1)?;
+    let mut mesh = chart.configure_mesh();
+    mesh.max_light_lines(0).bold_line_style(FAINT).axis_style(FAINT).label_style(("sans-serif", 15, &INK));
+    mesh.x_desc(x.0).x_labels(x.2).x_label_formatter(x.3).y_desc(y.0).y_labels(y.2).y_label_formatter(y.3).draw()?;
+    Ok(chart)
+}
+
+fn around(values: impl Iterator<Item = f64>) -> Range<f64> {
+    let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), value| (low.min(value), high.max(value)));
+    let room = ((high - low) * 0.08).max(0.01);
+    low - room..high + room
+}
+
+/// The name that stands at a whole number.
+fn nth(names: &[String], at: f64) -> String {
+    names.get(at.abs().round() as usize).filter(|_| (at - at.round()).abs() < 1e-6).cloned().unwrap_or_default()
+}
+
+/// Powers of ten of the per cent above the optimum; a tenth of one at least.
+fn excess(ratio: f64) -> f64 {
+    ((ratio - 1.0) * 100.0).max(0.1).log10()
+}
+
+/// From a power of ten to a power of ten.
+fn excess_axis(ratios: impl Iterator<Item = f64>) -> Axis<'static> {
+    let (low, high) =
+        ratios.map(excess).fold((0.0_f64, 1.0_f64), |(low, high), e| (low.min(e.floor()), high.max(e.ceil())));
+    ("above the optimum", low - 0.05..high + 0.05, (high - low) as usize + 1, &|power| {
+        format!("{} %", (10_f64.powf(*power + 1.0)).round() / 10.0)
+    })
+}
+
+fn dot(row: &Row, colour: RGBColor, at: (f64, f64)) -> Circle<(f64, f64), i32> {
+    Circle::new(at, 5, if row.disqualified { colour.stroke_width(2) } else { colour.filled() })
+}
+
+pub(crate) fn ranking(rows: &[Row]) -> String {
+    let mut rows = coloured(rows);
+    rows.sort_by(|a, b| b.0.ratio.mean.total_cmp(&a.0.ratio.mean));
+    let names: Vec<String> = rows.iter().map(|(row, _)| row.player.clone()).collect();
+    svg(HALF, |area| {
+        let x = excess_axis(rows.iter().flat_map(|(row, _)| [row.ratio.mean, row.ratio.worst]));
+        let mut chart = chart(area, 120, x, ("", -0.5..names.len() as f64 - 0.5, names.len(), &|at| nth(&names, *at)))?;
+        for (at, (row, colour)) in rows.iter().enumerate() {
+            let point = |ratio| (excess(ratio), at as f64);
+            chart.draw_series(LineSeries::new([row.ratio.mean, row.ratio.worst].map(point), colour))?;
+            chart.draw_series(LineSeries::new(
+                row.interval.into_iter().flatten().map(point),
+                colour.mix(0.3).stroke_width(14),
+            ))?;
+            chart.draw_series([dot(row, *colour, point(row.ratio.mean))])?;
+            chart.draw_series([Cross::new(point(row.ratio.worst), 4, colour.stroke_width(2))])?;
+        }
+        Ok(())
+    })
+}
+
+pub(crate) fn by_migration(rows: &[Row]) -> String {
+    let names: Vec<String> = rows[0].by_migration.iter().map(|(cost, _)| format!("${cost}")).collect();
+    let rows = coloured(rows);
+    svg(HALF, |area| {
+        let y = excess_axis(rows.iter().flat_map(|(row, _)| &row.by_migration).map(|(_, spread)| spread.mean));
+        let mut chart = chart(
+            area,
+            80,
+            ("cost of a move", -0.2..names.len() as f64 - 0.8, names.len().min(10), &|at| nth(&names, *at)),
+            y,
+        )?;
+        for (row, colour) in rows.iter().rev() {
+            let points = row.by_migration.iter().enumerate().map(|(at, (_, spread))| (at as f64, excess(spread.mean)));
+            let style = colour.filled().stroke_width(if row.role == Role::Product { 4 } else { 1 });
+            chart.draw_series(LineSeries::new(points, style).point_size(3))?;
+        }
+        Ok(())
+    })
+}
+
+/// Billed dollars against another figure, of the contestants that kept the rules.
+pub(crate) fn front(rows: &[Row], title: &str, figure: fn(&Row) -> f64) -> String {
+    let mut rows = coloured(rows);
+    rows.retain(|(row, _)| row.role == Role::Product || (row.role == Role::Rival && !row.disqualified));
+    svg(HALF, |area| {
+        let words = |value: &f64| format!("{}", (value * 1e3).round() / 1e3 + 0.0);
+        let (x, y) = (around(rows.iter().map(|r| r.0.total.billed())), around(rows.iter().map(|r| figure(r.0))));
+        let mut chart = chart(area, 80, ("billed dollars", x, 6, &words), (title, y, 6, &words))?;
+        for (row, colour) in rows.iter().rev() {
+            let at = (row.total.billed(), figure(row));
+            chart
+                .draw_series([dot(row, *colour, at)].into_iter().chain(row.pareto.then(|| Circle::new(at, 9, INK))))?;
+        }
+        Ok(())
+    })
+}
+
+pub(crate) fn timeline(picture: &Picture, product: RGBColor) -> String {
+    let names: Vec<String> = picture.lanes.iter().map(|lane| lane.1.clone()).collect();
+    let day = |time: Millis| time.0 as f64 / DAY.0 as f64;
+    svg((1_160, 64 + 30 * names.len() as u32), |area| {
+        let x: Axis = ("day", 0.0..day(picture.end), 16, &|day| format!("{}", (day * 1e3).round() / 1e3));
+        let mut chart = chart(area, 170, x, ("", 0.5 - names.len() as f64..0.5, names.len(), &|at| nth(&names, *at)))?;
+        for (lane, (region, _, gaps)) in picture.lanes.iter().enumerate() {
+            let bar = |[from, to]: [Millis; 2], low: f64, high: f64, colour: RGBColor| {
+                Rectangle::new([(day(from), low - lane as f64), (day(to), high - lane as f64)], colour.filled())
+            };
+            chart.draw_series(gaps.iter().map(|gap| bar(*gap, -0.42, 0.42, RGBColor(0xfb, 0xe0, 0xcf))))?;
+            for (path, (height, colour)) in picture.paths.iter().zip([(0.3, product), (-0.2, INK)]) {
+                let stays = path.iter().zip(path.iter().skip(1).map(|next| next.at).chain([picture.end]));
+                chart.draw_series(stays.filter_map(|(step, until)| {
+                    let share = step.weights.iter().find(|w| w.region.at() == *region)?.share;
+                    Some(bar([step.at, until], 0.0, height * f64::from(share.get()) / 1e4, colour))
+                }))?;
+            }
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,118 @@
+//! A policy as the command line names it: a Rego file, a folder of them, or a configuration.
+
+use crate::backtest::{Error, wrong};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tidegate_controller::policy::{Bundle, MaskOutcome, TestOutcome, run_tests};
+use tidegate_domain::Fleet;
+
+/// Paths and texts.
+type Texts = Vec<(String, String)>;
+
+/// Compiled Rego.
+#[derive(Debug, Clone)]
+pub struct Policy {
+    /// For reports.
+    pub name: String,
+    /// That of the configuration which it came with.
+    pub fleet: Option<Fleet>,
+    pub(crate) bundle: Arc<Bundle>,
+    pub(crate) texts: Texts,
+    tests: Texts,
+}
+
+impl Policy {
+    /// Of Rego texts, given as (path, text).
+    ///
+    /// # Errors
+    /// They do not compile.
+    pub fn of(name: &str, texts: Texts) -> Result<Self, Error> {
+        let bundle = Bundle::compile(texts.clone()).map_err(|e| Error::Policy(format!("{name}: {e}")))?;
+        Ok(Self { name: name.to_owned(), fleet: None, bundle: Arc::new(bundle), texts, tests: Vec::new() })
+    }
+
+    /// The one that a fleet has which names none.
+    ///
+    /// # Errors
+    /// As [`Self::of`].
+    pub fn shipped() -> Result<Self, Error> {
+        Self::of("the shipped policy", vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())])
+    }
+
+    /// `X.rego` and `X_test.rego`, by the name of either; all such files in and below a folder; or a configuration directory.
+    ///
+    /// # Errors
+    /// It cannot be read, is a faulty configuration, or does not compile.
+    pub fn read(path: &Path) -> Result<Self, Error> {
+        let name = path.display().to_string();
+        let unread =
+            |at: &Path, e| wrong(at.display(), e, "name a Rego file, a folder of them, or a configuration directory");
+        let ends = |file: &PathBuf, end: &str| file.to_string_lossy().ends_with(end);
+        let mut files = vec![path.to_owned()];
+        if path.is_dir() {
+            files = below(path, &mut BTreeSet::new())?;
+            let (yaml, rego) = (|f: &PathBuf| ends(f, ".yaml") || ends(f, ".yml"), |f: &PathBuf| ends(f, ".rego"));
+            // What stands highest tells which it is: a configuration keeps its Rego beside or below its documents.
+            let highest = files.iter().filter(|f| yaml(f) || rego(f)).min_by_key(|f| (f.components().count(), rego(f)));
+            if highest.is_none_or(yaml) {
+                let loaded =
+                    tidegate_config::load_dir(path).map_err(|faults| wrong(&name, faults, "mend the configuration"))?;
+                return Ok(Self {
+                    fleet: Some(loaded.fleet),
+                    tests: loaded.policy_tests,
+                    ..Self::of(&name, loaded.policy)?
+                });
+            }
+            files.retain(rego);
+        } else {
+            let policy = name.strip_suffix("_test.rego").map(|stem| format!("{stem}.rego"));
+            let sibling = policy.or_else(|| name.strip_suffix(".rego").map(|stem| format!("{stem}_test.rego")));
+            files.extend(sibling.map(PathBuf::from).filter(|f| f.exists()));
+        }
+        let (mut texts, mut tests) = (Vec::new(), Vec::new());
+        let root = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
+        for file in files {
+            let text = std::fs::read_to_string(&file).map_err(|e| unread(&file, e))?;
+            let kind = if ends(&file, "_test.rego") { &mut tests } else { &mut texts };
+            kind.push((file.strip_prefix(root).unwrap_or(&file).to_string_lossy().into_owned(), text));
+        }
+        Ok(Self { tests, ..Self::of(&name, texts)? })
+    }
+
+    /// Runs its `test_*` rules.
+    ///
+    /// # Errors
+    /// They do not compile.
+    pub fn test(&self) -> Result<Vec<TestOutcome>, Error> {
+        run_tests(&self.bundle, &self.tests).map_err(|e| Error::Policy(format!("{}: {e}", self.name)))
+    }
+
+    /// Its answers for a fleet. They are kept by the question's hash: `decisions` has only those that were evaluated now.
+    ///
+    /// # Errors
+    /// It fails on a question: a server would refuse it too.
+    pub fn ask(&self, fleet: &Fleet) -> Result<MaskOutcome, Error> {
+        let outcome = self.bundle.mask(fleet, None);
+        match outcome.faults.first() {
+            Some(f) => {
+                Err(Error::Policy(format!("{}: {} to {} ({}): {}", self.name, f.class, f.place, f.kind.word(), f.what)))
+            }
+            None => Ok(outcome),
+        }
+    }
+}
+
+/// Files in and below a folder, but for hidden ones. `seen` keeps links from leading in a circle.
+fn below(folder: &Path, seen: &mut BTreeSet<PathBuf>) -> Result<Vec<PathBuf>, Error> {
+    let unread = |e| wrong(folder.display(), e, "make it readable");
+    let mut files = Vec::new();
+    if seen.insert(folder.canonicalize().map_err(unread)?) {
+        let shown =
+            folder.read_dir().map_err(unread)?.flatten().filter(|e| !e.file_name().to_string_lossy().starts_with('.'));
+        for path in shown.map(|entry| entry.path()).collect::<BTreeSet<_>>() {
+            files.extend(if path.is_dir() { below(&path, seen)? } else { vec![path] });
+        }
+    }
+    Ok(files)
+}

@@ -1,0 +1,365 @@
+//! From traces to cases: which sites together, which days, and which prices where the traces have none.
+
+use crate::backtest::case::{Case, Origin};
+use crate::backtest::fleets::{self, MIGRATIONS, SPOT};
+use crate::backtest::traces::{Availability, Grid, Traces};
+use crate::backtest::{DAY, Error, dollars, median, money, seeded, wrong};
+use rand::RngExt;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use tidegate_domain::{Bps, CarbonMethod, Fact, Fleet, Millis, Pool, RegionName, Signal, Workload};
+
+/// Days of the short lives of a sweep, in turn.
+const LIVES: [u64; 4] = [2, 4, 8, 16];
+/// So many for each set of sites.
+const LIVES_EACH: usize = 17;
+/// A year of minutes.
+const TICKS_MAX: u64 = 527_040;
+
+/// What is replayed.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// A user's own; none: made-up ones.
+    pub fleet: Option<Fleet>,
+    /// Every model of prices, and short lives too.
+    pub sweep: bool,
+    /// Spot is to be had where a trace counts so many machines.
+    pub need: u32,
+    /// Of synthetic prices and of lives.
+    pub seed: u64,
+}
+impl Default for Options {
+    fn default() -> Self {
+        Self { fleet: None, sweep: false, need: 1, seed: 1 }
+    }
+}
+
+/// Synthetic prices: spot at three tenths of the list price, and up to 12 % more by the site's column.
+#[derive(Debug, Clone, Copy)]
+struct Prices {
+    name: &'static str,
+    /// Sites differ by up to ±30 % instead.
+    apart: bool,
+    /// Between steps of a random walk.
+    drift: Option<Millis>,
+    /// Carbon costs a dollar a kilogram.
+    carbon: bool,
+}
+const BASE: Prices = Prices { name: "base", apart: false, drift: None, carbon: false };
+const PRICES: [Prices; 7] = [
+    BASE,
+    Prices { name: "apart-1", apart: true, ..BASE },
+    Prices { name: "apart-2", apart: true, ..BASE },
+    Prices { name: "drift", drift: Some(Millis::HOUR), ..BASE },
+    Prices { name: "fast-drift", drift: Some(Millis(300_000)), ..BASE },
+    Prices { name: "carbon", carbon: true, ..BASE },
+    Prices { name: "all", apart: true, drift: Some(Millis::HOUR), carbon: true },
+];
+
+/// Makes a case when its turn has come: all of a sweep at once would take gigabytes.
+pub type Recipe<'a> = Box<dyn Fn() -> Case + Sync + 'a>;
+
+/// Cases that are summed up together, and their title.
+pub type Series<'a> = (&'static str, Vec<Recipe<'a>>);
+
+/// All that these traces give.
+///
+/// # Errors
+/// The fleet and the traces do not fit each other.
+pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series<'a>>, Error> {
+    if options.fleet.iter().flat_map(|f| &f.economics).any(|e| e.hour != Millis::HOUR) {
+        return Err(wrong("--fleet", "its hour of prices is that of a rehearsal", "leave `hour` out of its economics"));
+    }
+    let mut all: Vec<Series> = Vec::new();
+    if !traces.readings.is_empty() {
+        let case = recorded(traces, options.fleet.as_ref())?;
+        let title = if options.fleet.is_some() { "Your fleet on its history" } else { "A made-up fleet on a history" };
+        all.push((title, vec![Box::new(move || case.clone())]));
+    }
+    let wholes = traces.availability.iter().map(|file| Cut::whole(traces, file, options));
+    if let Some(fleet) = &options.fleet {
+        let title = if fleet.economics.is_some() {
+            "Your fleet on lent availability"
+        } else {
+            "Your fleet with made-up machines"
+        };
+        all.push((title, wholes.map(|cut| Box::new(move || cut.own(fleet)) as Recipe).collect()));
+    } else {
+        all.push(("Spot machines", spot(traces, options, &MIGRATIONS)));
+        all.push(("Full cost in a made-up world", wholes.map(|cut| Box::new(move || cut.world()) as Recipe).collect()));
+    }
+    all.retain(|(_, recipes)| !recipes.is_empty());
+    Ok(all)
+}
+
+/// Machines and moves alone, a service for each of `migrations` (dollars). The first case has all sites of the first file.
+#[must_use]
+pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) -> Vec<Recipe<'a>> {
+    let (mut rng, mut cuts, mut turn) = (seeded(options.seed), Vec::new(), 0);
+    for file in &traces.availability {
+        let lives: Vec<usize> =
+            LIVES.iter().map(|days| file.ticks_of(*days)).filter(|ticks| *ticks < file.ticks()).collect();
+        for (name, columns) in sets(file) {
+            let whole = Cut { name, columns, ..Cut::whole(traces, file, options) };
+            for prices in PRICES.into_iter().take(if options.sweep { PRICES.len() } else { 1 }) {
+                cuts.push(Cut { prices, seed: rng.random(), ..whole.clone() });
+            }
+            for life in lives.iter().cycle().take(if options.sweep { LIVES_EACH } else { 0 }) {
+                let (first, home) =
+                    (rng.random_range(0..=file.ticks() - life), rng.random_range(0..whole.columns.len()));
+                let prices = PRICES[turn % PRICES.len()];
+                cuts.push(Cut { rows: first..first + life, home, prices, seed: rng.random(), ..whole.clone() });
+                turn += 1;
+            }
+        }
+    }
+    cuts.into_iter().map(|cut| Box::new(move || cut.spot(migrations)) as Recipe).collect()
+}
+
+/// All columns; and those of each machine type, or where there is one type those of each region and every second one.
+fn sets(file: &Availability) -> Vec<(String, Vec<usize>)> {
+    let (mut regions, mut types) = (BTreeMap::<&str, Vec<usize>>::new(), BTreeMap::<&str, Vec<usize>>::new());
+    for (column, (name, _)) in file.sites.iter().enumerate() {
+        // `us-west-2a-k80_1`, `us-central1-a`: the region ends with the first digit, and a zone follows.
+        let (region, rest) = name.split_at(name.find(|c: char| c.is_ascii_digit()).map_or(name.len(), |at| at + 1));
+        regions.entry(region).or_default().push(column);
+        types
+            .entry(rest.trim_start_matches('-').split_once(['-', '_']).map_or("", |parts| parts.1))
+            .or_default()
+            .push(column);
+    }
+    regions.insert("every second", (1..file.sites.len()).step_by(2).collect());
+    let mut sets = vec![("all".to_owned(), (0..file.sites.len()).collect())];
+    for (name, columns) in if types.len() > 1 { types } else { regions } {
+        if columns.len() > 1 && sets.iter().all(|(_, known)| *known != columns) {
+            sets.push((name.to_owned(), columns));
+        }
+    }
+    sets
+}
+
+/// Some rows and columns of a file.
+#[derive(Debug, Clone)]
+struct Cut<'a> {
+    traces: &'a Traces,
+    file: &'a Availability,
+    name: String,
+    columns: Vec<usize>,
+    rows: Range<usize>,
+    home: usize,
+    prices: Prices,
+    need: u32,
+    seed: u64,
+}
+
+impl<'a> Cut<'a> {
+    fn whole(traces: &'a Traces, file: &'a Availability, options: &Options) -> Self {
+        let (name, columns) = ("all".to_owned(), (0..file.sites.len()).collect());
+        Self {
+            traces,
+            file,
+            name,
+            columns,
+            rows: 0..file.ticks(),
+            home: 0,
+            prices: BASE,
+            need: options.need,
+            seed: options.seed,
+        }
+    }
+
+    fn spot(&self, migrations: &[f64]) -> Case {
+        let provider = ["aws", "azure", "gcp"].into_iter().find(|p| self.file.name.starts_with(p)).unwrap_or("cloud");
+        let sites: Vec<_> = self.columns.iter().map(|c| fleets::site(provider, &self.file.sites[*c].0)).collect();
+        let mut fleet = fleets::made_up(&sites, self.home, migrations, self.file.tick);
+        fleet.economics.iter_mut().for_each(|e| e.carbon_price = money(if self.prices.carbon { 1_000.0 } else { 0.0 }));
+        let grid =
+            |at: usize| self.traces.grids.iter().cycle().nth(at).map_or_else(|| at.to_string(), |g| g.zone.clone());
+        self.told(fleet, &(0..sites.len()).map(grid).collect::<Vec<_>>())
+    }
+
+    fn world(&self) -> Case {
+        let mut zones = ["DE", "NL", "BE", "US-CAL-CISO"].map(str::to_owned).to_vec();
+        let more: BTreeSet<_> =
+            self.traces.grids.iter().map(|g| g.zone.clone()).filter(|zone| !zones.contains(zone)).collect();
+        zones.extend(more.into_iter().take(8));
+        let mut case = self.told(fleets::made_up_world(&zones, self.file.tick), &zones);
+        for (rtt, zone) in case.rtts.iter_mut().flat_map(|row| row.iter_mut().zip(&zones)) {
+            *rtt = self.traces.rtt(&zones[0], zone).unwrap_or(Millis(if zone.starts_with("US") { 150 } else { 25 }));
+        }
+        case
+    }
+
+    /// A pool has the column that is called as its region is, else the next in turn.
+    fn own(&self, fleet: &Fleet) -> Case {
+        let mut economics = fleet.economics.clone().unwrap_or_else(|| fleets::made_up_economics(fleet, self.file.tick));
+        economics.tick = self.file.tick;
+        let called = |pool: &Pool| {
+            self.file.sites.iter().position(|s| s.0.starts_with(fleet.regions[pool.region.at()].name.region.as_str()))
+        };
+        let columns = economics
+            .pools
+            .iter()
+            .zip(self.columns.iter().cycle())
+            .map(|(p, next)| called(p).unwrap_or(*next))
+            .collect();
+        let zones: Vec<String> = fleet.regions.iter().map(|r| r.jurisdiction.to_string()).collect();
+        let fleet = Fleet { economics: Some(economics), ..fleet.clone() };
+        measured(Self { columns, ..self.clone() }.told(fleet, &zones), self.traces)
+    }
+
+    /// With the readings of every pool. `zones`: by region, its grid or its country.
+    fn told(&self, fleet: Fleet, zones: &[String]) -> Case {
+        let mut case = Case::new(fleet, self.rows.len());
+        let (mut readings, mut generated, mut rng) = (Vec::new(), BTreeSet::new(), seeded(self.seed));
+        let (economics, grids) = (case.economics(), &self.traces.grids);
+        for (pool, column) in economics.pools.iter().zip(self.columns.iter().cycle()) {
+            let (zone, method) = (&zones[pool.region.at()], economics.carbon_method);
+            let grid = grids
+                .iter()
+                .find(|g| g.zone == *zone)
+                .or_else(|| grids.iter().find(|g| fleets::country(&g.zone).as_str() == zone));
+            // Files have averages, which must not pass for marginal figures.
+            let grid =
+                grid.filter(|_| method != CarbonMethod::Marginal).cloned().unwrap_or_else(|| Grid::generated(zone));
+            generated.insert(grid.generated);
+            let by_column = 1.0 + 0.12 * *column as f64 / (self.file.sites.len() - 1) as f64;
+            let mut spot = dollars(pool.list_price)
+                * SPOT
+                * if self.prices.apart { rng.random_range(0.7..1.3) } else { by_column };
+            let mut said = [None; 3];
+            for (tick, row) in self.rows.clone().enumerate() {
+                let (direct, lifecycle) = grid.hours[(case.time(row).0 / Millis::HOUR.0) as usize % grid.hours.len()];
+                let carbon =
+                    Signal::Carbon(if method == CarbonMethod::AverageDirect { direct } else { lifecycle }, method);
+                let now = [
+                    Signal::Spot(money(spot)),
+                    Signal::Available(self.file.sites[*column].1[row] >= self.need),
+                    carbon,
+                ];
+                for (said, signal) in said.iter_mut().zip(now) {
+                    if said.replace(signal) != Some(signal) {
+                        readings.push(case.reading(tick, pool.region, signal));
+                    }
+                }
+                for _ in
+                    0..self.prices.drift.map_or(0, |step| case.time(tick + 1).0 / step.0 - case.time(tick).0 / step.0)
+                {
+                    // Nearly normal; half of the steps are below 0.24 %.
+                    spot *= 1.0 + (0..3).map(|_| rng.random_range(-0.0034..0.0034)).sum::<f64>();
+                }
+            }
+        }
+        readings.sort_by_cached_key(|r| r.available_at);
+        let word = |generated| if generated { "generated" } else { "recorded" };
+        case.origin = Origin {
+            trace: self.file.name.clone(),
+            sites: format!("{} ({})", self.name, economics.pools.len()),
+            first_day: (case.time(self.rows.start).0 / DAY.0) as usize,
+            source: word(self.file.generated),
+            prices: format!("synthetic {}", self.prices.name),
+            carbon: if generated.len() > 1 { "partly generated" } else { word(generated.contains(&true)) },
+        };
+        Case { readings, caveats: self.needs().into_iter().collect(), ..case }
+    }
+
+    /// What `need` does to this file, where that is not plain.
+    fn needs(&self) -> Option<String> {
+        let (name, need) = (&self.file.name, self.need);
+        match self.file.sites.iter().flat_map(|site| &site.1).max() {
+            Some(most) if *most < need => Some(format!(
+                "{name}: NO SPOT AT ANY TIME, for it counts {most} machines at most and {need} are needed: its ratios flatter everybody."
+            )),
+            _ => (need > 1).then(|| format!("Spot is to be had where a trace counts {need} machines.")),
+        }
+    }
+}
+
+/// With the traces' round trips between countries, where they have them.
+fn measured(mut case: Case, traces: &Traces) -> Case {
+    let minds = |w: &Workload| w.rtt_max.or(w.rtt_mean_max).is_some() || w.latency_price.0 > 0;
+    if case.economics().workloads.iter().any(minds) {
+        let made_up =
+            "Round trips are not your probers': they are a file's, else 10 ms within an area and 100 ms beyond it.";
+        case.caveats.push(made_up.to_owned());
+    }
+    for (row, vantage) in case.rtts.iter_mut().zip(&case.fleet.vantages) {
+        let from = case.fleet.regions[vantage.region.at()].jurisdiction;
+        for (rtt, region) in row.iter_mut().zip(&case.fleet.regions) {
+            *rtt = traces.rtt(from.as_str(), region.jurisdiction.as_str()).unwrap_or(*rtt);
+        }
+    }
+    case
+}
+
+/// From the first arrival to the last.
+fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
+    let mut said: BTreeMap<&RegionName, Vec<Signal>> = BTreeMap::new();
+    for reading in &traces.readings {
+        if let Fact::Region(name, signal) = &reading.fact {
+            said.entry(name).or_default().push(*signal);
+        }
+    }
+    if !said.keys().any(|name| own.is_none_or(|fleet| fleet.region(name).is_some())) {
+        return Err(wrong(
+            "readings",
+            "none is of a region of the fleet",
+            "name the configuration that they were recorded under with --fleet",
+        ));
+    }
+    let fleet = own.cloned().unwrap_or_else(|| stand_in(&said));
+    let Some(economics) = &fleet.economics else {
+        return Err(wrong(
+            "--fleet",
+            "it has no economics, so no reading counts",
+            "declare machines and workloads (docs/economics.md)",
+        ));
+    };
+    let (start, end) = (traces.readings[0].available_at, traces.readings[traces.readings.len() - 1].available_at);
+    let ticks = (end - start).0 / economics.tick.0 + 1;
+    if ticks > TICKS_MAX {
+        let what = format!("from {} to {} are {ticks} ticks, more than {TICKS_MAX}", start.0, end.0);
+        return Err(wrong(
+            "readings, column `available_at_ms`",
+            what,
+            "replay a shorter time, or lengthen the fleet's tick",
+        ));
+    }
+    let (trace, sites, source) = ("readings".to_owned(), format!("all ({})", economics.pools.len()), "recorded");
+    let counts = |signal: &Signal| matches!(signal, Signal::Carbon(_, method) if *method == economics.carbon_method);
+    let read = |pool: &&Pool| said.get(&fleet.regions[pool.region.at()].name).is_some_and(|all| all.iter().any(counts));
+    let carbon = match economics.pools.iter().filter(read).count() {
+        0 => "not recorded",
+        pools if pools < economics.pools.len() => "partly recorded",
+        _ => source,
+    };
+    let origin = Origin { trace, sites, first_day: 0, source, prices: source.to_owned(), carbon };
+    let mut case = Case { origin, start, readings: traces.readings.clone(), ..Case::new(fleet, ticks as usize) };
+    if own.is_some() && !case.readings.iter().any(|r| matches!(r.fact, Fact::Demand { .. })) {
+        case.caveats.push("Demand is as declared: a history has that of a feed, not what edges measured.".to_owned());
+    }
+    Ok(measured(case, traces))
+}
+
+/// A fleet of the regions that readings speak of. A list price is the median of those read, or follows from that of spot:
+/// it decides what is believed, so no single reading may set it.
+fn stand_in(said: &BTreeMap<&RegionName, Vec<Signal>>) -> Fleet {
+    let sites: Vec<_> = said.keys().map(|name| ((*name).clone(), fleets::site("", name.region.as_str()).1)).collect();
+    let mut fleet = fleets::made_up(&sites, 0, &MIGRATIONS, Millis(300_000));
+    let economics = fleet.economics.get_or_insert_default();
+    for (pool, signals) in economics.pools.iter_mut().zip(said.values()) {
+        let (mut list, mut by_spot) = (Vec::new(), Vec::new());
+        for signal in signals.iter().rev() {
+            match *signal {
+                Signal::OnDemand(price) if price.0 > 0 => list.push(price),
+                Signal::Spot(price) if price.0 > 0 => by_spot.push(money(dollars(price) / SPOT)),
+                Signal::Carbon(_, method) => economics.carbon_method = method,
+                Signal::OnDemand(_) | Signal::Spot(_) | Signal::Available(_) => {}
+            }
+        }
+        let (list, by_spot) = (median(list), median(by_spot));
+        pool.list_price = list.or(by_spot).unwrap_or(pool.list_price);
+        pool.spot_share = by_spot.map_or(Bps::ZERO, |_| Bps::FULL);
+    }
+    fleet
+}

@@ -1,0 +1,217 @@
+//! A shell for the controller in virtual time: probers that find everything well, a store that keeps at once, and feeds.
+//!
+//! The controller takes only an [`Arrived`], and a reading becomes one only when its time has come: it cannot look ahead.
+
+use crate::backtest::case::Case;
+use crate::backtest::{Error, Policy};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tidegate_controller::{Candidate, Controller, Effect, Input, Loaded, Now, ReportIn, Stored, keys};
+use tidegate_domain::{
+    Arrived, Bps, ClassIx, Fact, GroupIx, Mask, Millis, Mono, MoveKind, Plan, Reading, Reason, RttClass, Serving,
+    TargetState, VantageSelf, Wall, Weight,
+};
+
+/// Weights from some moment on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    /// From the start.
+    pub at: Millis,
+    /// Empty: it is not served.
+    pub weights: Vec<Weight>,
+    /// What is refused.
+    pub shed: Bps,
+    /// Why.
+    pub kind: MoveKind,
+    /// It goes on with the ramp of the step before: together they are one move.
+    pub continues: bool,
+    /// The controller's.
+    pub cause: Option<Reason>,
+}
+
+/// What the controller did.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Replay {
+    /// By split: what stood at the start, then every change that was published.
+    pub paths: BTreeMap<(ClassIx, GroupIx), Vec<Step>>,
+    /// The end of the journal after each write. Its hash covers every decision so far, with all its input and output.
+    pub journal: Vec<(Millis, Vec<u8>)>,
+    /// The policy's answers.
+    pub mask: Mask,
+    /// How many of them were not known from before.
+    pub evaluations: usize,
+    /// Plans that the linter refused.
+    pub refused: u64,
+    /// Readings that were not believed, by why.
+    pub unbelieved: BTreeMap<&'static str, u64>,
+}
+
+impl Replay {
+    /// How many writes up to `time` are not the other's, byte for byte; and of how many.
+    #[must_use]
+    pub fn differs_until(&self, other: &Self, time: Millis) -> (usize, usize) {
+        let [a, b] = [self, other].map(|r| &r.journal[..r.journal.partition_point(|write| write.0 <= time)]);
+        let all = a.len().max(b.len());
+        ((0..all).filter(|at| a.get(*at) != b.get(*at)).count(), all)
+    }
+}
+
+/// The whole case.
+///
+/// # Errors
+/// The policy fails on a question.
+pub fn replay(case: &Case, policy: &Policy) -> Result<Replay, Error> {
+    let mut shell = Shell::start(case, policy)?;
+    // A price waits for its tick; a notice does not.
+    let notices =
+        case.readings.iter().filter(|r| matches!(r.fact, Fact::Eviction { .. })).map(|r| r.available_at - case.start);
+    let times: BTreeSet<Millis> = (0..case.ticks).map(|tick| case.time(tick)).chain(notices).collect();
+    let mut rest = case.readings.as_slice();
+    for time in times.range(..case.time(case.ticks)) {
+        let (due, later) = rest.split_at(rest.partition_point(|r| r.available_at <= case.start + *time));
+        shell.advance(*time, due);
+        rest = later;
+    }
+    Ok(shell.finish())
+}
+
+/// As a prober tells it.
+pub(crate) fn class_of(rtt: Millis) -> RttClass {
+    RttClass((u64::BITS - rtt.0.leading_zeros()).min(14) as u8)
+}
+
+/// A running controller, for who makes up the readings as it goes.
+#[derive(Debug)]
+pub struct Shell<'a> {
+    case: &'a Case,
+    controller: Controller,
+    reports: Vec<ReportIn>,
+    /// The server starts so long before the case: its first plan is no move that the first minutes must wait for.
+    lead: u64,
+    /// Milliseconds since then.
+    clock: u64,
+    ramps: BTreeSet<(ClassIx, GroupIx, MoveKind)>,
+    done: Replay,
+}
+
+impl<'a> Shell<'a> {
+    /// Just before the case's first tick; none of its readings is looked at.
+    ///
+    /// # Errors
+    /// The policy fails on a question.
+    pub fn start(case: &'a Case, policy: &Policy) -> Result<Self, Error> {
+        let (fleet, asked, tick) = (&case.fleet, policy.ask(&case.fleet)?, case.time(1).0);
+        let reports = fleet.vantages.iter().zip(&case.rtts).map(|(vantage, rtts)| ReportIn {
+            vantage: vantage.name.to_string(),
+            incarnation: 1,
+            sequence: 0,
+            revision: fleet.revision.short(),
+            own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+            targets: vec![TargetState::Ok; fleet.targets()],
+            rtt: fleet.endpoints.iter().map(|e| class_of(rtts[e.region.at()])).collect(),
+            causes: Vec::new(),
+        });
+        let early = fleet.rules.min_residency.0.div_ceil(tick) + fleet.rules.up_after.0.div_ceil(tick) + 1;
+        let mut shell = Self {
+            case,
+            controller: Controller::new(),
+            reports: reports.collect(),
+            lead: early * tick,
+            clock: 0,
+            ramps: BTreeSet::new(),
+            done: Replay { mask: asked.mask, evaluations: asked.decisions.len(), ..Replay::default() },
+        };
+        let candidate = Candidate { fleet: Arc::clone(fleet), bundle: Arc::clone(&policy.bundle), sources: Vec::new() };
+        shell.turn(0, Input::Loaded(Box::new(Loaded::empty(candidate, "backtest"))));
+        (1..early).for_each(|n| shell.turn(n * tick, Input::Tick));
+        Ok(shell)
+    }
+
+    /// Lets ramps run until `time` from the start, and then hands over those of the readings whose time has come.
+    pub fn advance(&mut self, time: Millis, readings: &[Reading]) {
+        let settle = self.case.fleet.rules.settle.0.max(1_000);
+        while !self.ramps.is_empty() && self.clock + settle < self.lead + time.0 {
+            self.turn(self.clock + settle, Input::Tick);
+        }
+        let arrived: Vec<Arrived> =
+            readings.iter().filter_map(|r| r.clone().arrive(self.case.start + time).ok()).collect();
+        self.turn(self.lead + time.0, Input::Readings(arrived));
+    }
+
+    /// What was published so far.
+    #[must_use]
+    pub fn done(&self) -> &Replay {
+        &self.done
+    }
+
+    fn finish(self) -> Replay {
+        let unbelieved = self.controller.economy().unbelieved.iter().map(|(why, count)| (why.word(), *count)).collect();
+        Replay { refused: self.controller.model().map_or(0, |model| model.refused), unbelieved, ..self.done }
+    }
+
+    fn turn(&mut self, clock: u64, input: Input) {
+        self.clock = clock;
+        let wall = Wall(self.case.start.0.saturating_sub_unsigned(self.lead)) + Millis(clock);
+        let now = Now { mono: Mono(0) + Millis::HOUR + Millis(clock), wall };
+        let mut effects = self.controller.handle(input, now);
+        for report in &mut self.reports {
+            report.sequence += 1;
+            effects.extend(self.controller.handle(Input::Report(report.clone()), now));
+        }
+        effects.extend(self.controller.step(now));
+        while !effects.is_empty() {
+            for effect in std::mem::take(&mut effects) {
+                if let Effect::Persist { number, end_revision, puts, .. } = effect {
+                    let end = puts.into_iter().find(|(key, _)| key == keys::END).unwrap_or_default().1;
+                    self.done.journal.push((wall - self.case.start, end));
+                    let answer = Stored::Done { revision: end_revision + 1 };
+                    effects.extend(self.controller.handle(Input::Stored { number, answer }, now));
+                } else if let Effect::Publish { plan, .. } = effect {
+                    self.follow(&plan);
+                }
+            }
+            if effects.is_empty() {
+                effects = self.controller.step(now);
+            }
+        }
+        if !self.ramps.is_empty() {
+            self.note_ramps();
+        }
+    }
+
+    fn note_ramps(&mut self) {
+        self.ramps =
+            self.controller.model().iter().flat_map(|m| &m.state.ramps).map(|r| (r.class, r.group, r.kind)).collect();
+    }
+
+    fn follow(&mut self, plan: &Plan) {
+        let model = self.controller.model();
+        for split in &plan.splits {
+            let shed = match split.serving {
+                Serving::Routed { shed } => shed,
+                Serving::NoPlace => Bps::FULL,
+                Serving::WrongJurisdiction => continue,
+            };
+            let path = self.done.paths.entry((split.class, split.group)).or_default();
+            if path.last().is_some_and(|last| last.weights == split.weights && last.shed == shed) {
+                continue;
+            }
+            if self.clock < self.lead {
+                path.clear();
+            }
+            let told =
+                model.iter().flat_map(|m| &m.report.moves).find(|m| (m.class, m.group) == (split.class, split.group));
+            // A move that nothing explains is held to the strictest rules.
+            let kind = told.map_or(MoveKind::Economic, |m| m.kind);
+            path.push(Step {
+                at: Millis(self.clock.saturating_sub(self.lead)),
+                weights: split.weights.clone(),
+                shed,
+                kind,
+                continues: self.ramps.contains(&(split.class, split.group, kind)),
+                cause: told.map(|m| m.cause.clone()),
+            });
+        }
+        self.note_ramps();
+    }
+}

@@ -1,0 +1,185 @@
+//! The one bill for everybody: what a path of weights cost, and which rules it broke.
+
+use crate::backtest::market::{Changes, Rate, Subject, index};
+use crate::backtest::menu::{gains, moving};
+use crate::backtest::replay::Step;
+use crate::backtest::{DAY, dollars};
+use serde::{Serialize, Serializer};
+use tidegate_domain::{Bps, Mask, Millis, MoveKind, PicoDollars, Term, Weight};
+use tidegate_planner::weigh::FLAP_WINDOW;
+
+/// Where the classes of a stay's length end, in minutes; the last has no end.
+const STAYS: [u64; 4] = [30, 240, 1_440, 10_080];
+/// The round trip that a class is promised which names none.
+const OBJECTIVE: Millis = Millis(100);
+
+/// Of one path, or the sum of several.
+#[derive(Debug, Clone, PartialEq, Default, Serialize)]
+pub struct Score {
+    /// Every term; dollars in JSON.
+    #[serde(serialize_with = "in_dollars")]
+    pub cost: PicoDollars,
+    /// Dollars by [`Term`].
+    #[serde(serialize_with = "by_term")]
+    pub terms: [f64; Term::ALL.len()],
+    /// Of CO₂e.
+    pub carbon_kg: f64,
+    /// For money; a ramp is one.
+    pub economic_moves: u32,
+    /// For safety, or voluntary.
+    pub other_moves: u32,
+    /// Economic moves back to a region that one left within four hours.
+    pub flaps: u32,
+    /// Stays between two moves: under 30 minutes, 4 hours, a day, a week, and longer.
+    pub residencies: [u32; 5],
+    /// All weight that changed place; 1 is the whole load.
+    pub weight_variation: f64,
+    /// Minutes, by the share of requests that was shed or had a longer round trip than promised.
+    pub slo_minutes: f64,
+    /// Steps with weight where configuration or policy forbid it.
+    pub forbidden: u32,
+    /// Economic moves within minimum residency.
+    pub hasty: u32,
+    /// Economic moves in a freeze.
+    pub frozen: u32,
+    /// Paths that begin without a place: that they cost nothing is no merit.
+    pub unserved: u32,
+    /// Dollars by day.
+    #[serde(skip)]
+    pub(crate) daily: Vec<f64>,
+}
+
+fn in_dollars<S: Serializer>(cost: &PicoDollars, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_f64(dollars(*cost))
+}
+fn by_term<S: Serializer>(terms: &[f64], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(Term::ALL.map(Term::word).into_iter().zip(terms))
+}
+
+impl Score {
+    /// One disqualifies.
+    #[must_use]
+    pub fn violations(&self) -> u32 {
+        self.forbidden + self.hasty + self.frozen
+    }
+    /// Dollars that providers bill.
+    #[must_use]
+    pub fn billed(&self) -> f64 {
+        Term::ALL.into_iter().zip(self.terms).filter(|(term, _)| term.is_billed()).map(|(_, cost)| cost).sum()
+    }
+    pub(crate) fn plus(self, other: &Self) -> Self {
+        Self {
+            cost: self.cost + other.cost,
+            terms: std::array::from_fn(|at| self.terms[at] + other.terms[at]),
+            carbon_kg: self.carbon_kg + other.carbon_kg,
+            economic_moves: self.economic_moves + other.economic_moves,
+            other_moves: self.other_moves + other.other_moves,
+            flaps: self.flaps + other.flaps,
+            residencies: std::array::from_fn(|at| self.residencies[at] + other.residencies[at]),
+            weight_variation: self.weight_variation + other.weight_variation,
+            slo_minutes: self.slo_minutes + other.slo_minutes,
+            forbidden: self.forbidden + other.forbidden,
+            hasty: self.hasty + other.hasty,
+            frozen: self.frozen + other.frozen,
+            unserved: self.unserved + other.unserved,
+            daily: Vec::new(),
+        }
+    }
+    fn pay(&mut self, at: u64, cost: PicoDollars, terms: [f64; Term::ALL.len()]) {
+        self.cost += cost;
+        self.daily[(at / DAY.0) as usize] += dollars(cost);
+        self.terms.iter_mut().zip(terms).for_each(|(sum, term)| *sum += term);
+    }
+}
+
+fn part(share: Bps) -> f64 {
+    f64::from(share.get()) / 1e4
+}
+
+/// Prices as they turned out, and the law.
+pub(crate) struct Judge<'a> {
+    pub(crate) subject: &'a Subject<'a>,
+    pub(crate) rates: &'a [Changes<Rate>],
+    pub(crate) mask: &'a Mask,
+}
+
+impl Judge<'_> {
+    /// With its moves.
+    pub(crate) fn score(&self, path: &[Step]) -> Score {
+        let mut score = self.running(path);
+        for pair in path.windows(2) {
+            let terms = moving(self.subject, &pair[0].weights, &pair[1].weights);
+            score.pay(pair[1].at.0, terms.total(), Term::ALL.map(|term| dollars(terms[term])));
+        }
+        score
+    }
+
+    /// As if moves cost nothing.
+    pub(crate) fn running(&self, path: &[Step]) -> Score {
+        let case = self.subject.case;
+        let (end, promised) = (case.time(case.ticks).0, self.subject.costing.workload.rtt_max.unwrap_or(OBJECTIVE));
+        let slow: Vec<bool> = (0..self.rates.len()).map(|r| self.subject.rtt(r.into()) > Some(promised)).collect();
+        let mut score = Score { daily: vec![0.0; end.div_ceil(DAY.0) as usize], ..Score::default() };
+        for (step, until) in path.iter().zip(path.iter().skip(1).map(|next| next.at.0).chain([end])) {
+            let late: f64 = step.weights.iter().filter(|w| slow[w.region.at()]).map(|w| part(w.share)).sum();
+            score.slo_minutes += (part(step.shed) + (1.0 - part(step.shed)) * late) * (until - step.at.0) as f64 / 60e3;
+            step.weights.iter().for_each(|w| self.stay(&mut score, *w, step.at.0, until));
+        }
+        score.unserved = u32::from(path.first().is_none_or(|step| step.weights.is_empty()));
+        self.conduct(&mut score, path);
+        score
+    }
+
+    fn stay(&self, score: &mut Score, weight: Weight, mut from: u64, until: u64) {
+        let (rates, tick) = (&self.rates[weight.region.at()], self.subject.case.time(1).0);
+        while from < until {
+            let at = index(rates, (from / tick) as usize);
+            let to =
+                rates.get(at + 1).map_or(until, |next| next.0 as u64 * tick).min(until).min((from / DAY.0 + 1) * DAY.0);
+            let (rate, ticks) = (&rates[at].1, part(weight.share) * (to - from) as f64 / tick as f64);
+            // As a difference, so that rounding does not depend on where a stay is cut.
+            let upto = |time: u64| rate.cost.share(weight.share).part(time, tick);
+            score.pay(from, upto(to) - upto(from), rate.terms.map(|term| term * ticks));
+            score.carbon_kg += rate.kilograms * ticks;
+            from = to;
+        }
+    }
+
+    fn conduct(&self, score: &mut Score, path: &[Step]) {
+        let (case, fleet, class) = (self.subject.case, &self.subject.case.fleet, self.subject.class());
+        let may = |w: &Weight, kind| {
+            fleet.permits(class, w.region) && self.mask.allows(class, fleet.regions[w.region.at()].jurisdiction, kind)
+        };
+        let unlawful = |step: &Step| step.weights.iter().any(|w| !MoveKind::ALL.into_iter().any(|kind| may(w, kind)));
+        score.forbidden = u32::from(path.first().is_some_and(unlawful));
+        for (was, step) in path.iter().zip(path.iter().skip(1)) {
+            let won = || gains(&was.weights, &step.weights);
+            score.forbidden += u32::from(unlawful(step) || won().any(|w| !may(&w, step.kind)));
+            score.weight_variation += won().map(|w| part(w.share)).sum::<f64>();
+            let frozen = fleet.rules.freeze.iter().any(|f| (f.from..f.until).contains(&(case.start + step.at)));
+            score.frozen += u32::from(frozen && step.kind == MoveKind::Economic && won().next().is_some());
+        }
+        let Some((mut was, steps)) = path.split_first() else { return };
+        let (mut moved, mut left) = (None, vec![None; fleet.regions.len()]);
+        for ramp in steps.chunk_by(|_, next| next.continues) {
+            let (first, last) = (&ramp[0], &ramp[ramp.len() - 1]);
+            if was.weights == last.weights {
+                continue;
+            }
+            let stood = moved.replace(last.at.0).map(|then| first.at.0 - then);
+            if let Some(stood) = stood {
+                score.residencies[STAYS.partition_point(|end| end * 60_000 <= stood)] += 1;
+            }
+            if first.kind == MoveKind::Economic {
+                score.economic_moves += 1;
+                score.hasty += u32::from(stood.is_some_and(|stood| stood < fleet.rules.min_residency.0));
+                let lately = |w: Weight| left[w.region.at()].is_some_and(|then: u64| first.at.0 - then < FLAP_WINDOW.0);
+                score.flaps += u32::from(gains(&was.weights, &last.weights).any(lately));
+                gains(&last.weights, &was.weights).for_each(|w| left[w.region.at()] = Some(first.at.0));
+            } else {
+                score.other_moves += 1;
+            }
+            was = last;
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! Everybody plays every case.
+
+use crate::backtest::baseline::Baseline;
+use crate::backtest::case::{Case, Origin};
+use crate::backtest::market::{Market, Subject};
+use crate::backtest::oracle::Oracle;
+use crate::backtest::recipe::{Options, Recipe, series};
+use crate::backtest::replay::{Replay, Step, replay};
+use crate::backtest::score::{Judge, Score};
+use crate::backtest::summary::{Role, Row, summarise};
+use crate::backtest::{DAY, Error, FORMAT, Policy, Traces, dollars, fleets, menu, wrong};
+use rayon::prelude::*;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use tidegate_domain::Millis;
+
+/// What the controller is called among the players.
+pub const PRODUCT: &str = "tidegate";
+
+/// Whom the controller is compared with, beside the oracles.
+#[derive(Debug, Clone)]
+pub enum Against {
+    /// A simpler rule.
+    Baseline(Baseline),
+    /// Itself under another policy. It is judged by the first one: where it goes beyond that, it is disqualified.
+    Policy(Box<Policy>),
+}
+
+impl Against {
+    /// Every baseline.
+    #[must_use]
+    pub fn baselines() -> Vec<Self> {
+        Baseline::ALL.map(Self::Baseline).to_vec()
+    }
+    /// A baseline's name, or the path of a policy.
+    ///
+    /// # Errors
+    /// It is neither, or the policy is faulty.
+    pub fn named(word: &str) -> Result<Self, Error> {
+        if let Some(baseline) = Baseline::ALL.into_iter().find(|b| b.name() == word) {
+            return Ok(Self::Baseline(baseline));
+        }
+        if !Path::new(word).exists() {
+            let mend = format!("name a Rego file or one of {}", Baseline::ALL.map(Baseline::name).join(", "));
+            return Err(wrong("--against", format!("`{word}` is no baseline and no file"), &mend));
+        }
+        Ok(Self::Policy(Box::new(Policy::read(Path::new(word))?)))
+    }
+    fn player(&self) -> (String, Role) {
+        match self {
+            Self::Baseline(b) => {
+                (b.name().to_owned(), if *b == Baseline::StaticBest { Role::Hindsight } else { Role::Rival })
+            }
+            Self::Policy(policy) => (format!("{PRODUCT} under {}", policy.name), Role::Rival),
+        }
+    }
+}
+
+/// One class in one case.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Cell {
+    /// Of the case.
+    #[serde(flatten)]
+    pub origin: Origin,
+    /// Its length.
+    pub days: f64,
+    /// `service/class`, and `@group` where that tells more.
+    pub class: String,
+    /// Dollars that the class declares for a move.
+    pub migration: f64,
+    /// Limits spread it over regions: the optimum has other mixes than the product, and its flaps are no bound.
+    pub shares: bool,
+    /// By player.
+    pub scores: BTreeMap<String, Score>,
+}
+
+impl Cell {
+    /// What [`Oracle::Optimum`] did.
+    #[must_use]
+    pub fn optimum(&self) -> &Score {
+        &self.scores[Oracle::Optimum.name()]
+    }
+    /// A player's cost over the optimum's; infinite, which is `null` in JSON, where it does not serve.
+    ///
+    /// # Panics
+    /// Nobody of that name played.
+    #[must_use]
+    pub fn ratio(&self, player: &str) -> f64 {
+        if self.scores[player].unserved > 0 {
+            return f64::INFINITY;
+        }
+        self.scores[player].cost.0.max(1) as f64 / self.optimum().cost.0.max(1) as f64
+    }
+}
+
+/// One cell, to be drawn.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Picture {
+    pub(crate) caption: String,
+    pub(crate) end: Millis,
+    /// Regions that serve: index, name, and when they had no spot machines.
+    pub(crate) lanes: Vec<(usize, String, Vec<[Millis; 2]>)>,
+    /// The product's and the optimum's.
+    pub(crate) paths: [Vec<Step>; 2],
+}
+
+/// Cases that are summed up together.
+#[derive(Debug, Clone, PartialEq, Default, Serialize)]
+pub struct Study {
+    /// What they have in common.
+    pub title: String,
+    /// How many.
+    pub cases: usize,
+    /// Of Rego; an answer is kept by its question's hash, across studies too.
+    pub policy_evaluations: usize,
+    /// Plans that the controller's linter refused.
+    pub refused_plans: u64,
+    /// Readings that were not believed, by why.
+    pub unbelieved: BTreeMap<&'static str, u64>,
+    /// Classes for which the policy leaves no place: they have no cell.
+    pub unserved: BTreeSet<String>,
+    /// What makes its figures say less than they seem to.
+    pub caveats: BTreeSet<String>,
+    /// Dollars by which the optimum would be cheaper if everything were permitted.
+    pub price_of_compliance: f64,
+    /// By player, the product first; empty without cells.
+    pub rows: Vec<Row>,
+    /// All single results.
+    pub cells: Vec<Cell>,
+    #[serde(skip)]
+    pub(crate) picture: Option<Picture>,
+}
+
+/// A whole backtest.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Report {
+    /// Of this JSON.
+    pub api_version: &'static str,
+    /// Its name.
+    pub policy: String,
+    /// What was skipped, filled in or chosen in the traces.
+    pub notes: Vec<String>,
+    /// The results.
+    pub studies: Vec<Study>,
+}
+
+impl Report {
+    /// Of studies on these traces under this policy.
+    #[must_use]
+    pub fn of(traces: &Traces, policy: &Policy, studies: Vec<Study>) -> Self {
+        Self { api_version: FORMAT, policy: policy.name.clone(), notes: traces.notes.clone(), studies }
+    }
+    /// Whether the product broke a rule anywhere.
+    #[must_use]
+    pub fn is_disqualified(&self) -> bool {
+        self.studies.iter().filter_map(|study| study.rows.first()).any(|row| row.disqualified)
+    }
+}
+
+/// Replays all that the traces give, on every core. The same input gives the same report.
+///
+/// # Errors
+/// The fleet does not fit the traces or weighs nothing, or a policy fails on a question.
+pub fn backtest(traces: &Traces, options: &Options, policy: &Policy, against: &[Against]) -> Result<Report, Error> {
+    let studies =
+        series(traces, options)?.into_iter().map(|(title, recipes)| Study::run(title, &recipes, policy, against));
+    let studies: Vec<Study> = studies.collect::<Result<_, _>>()?;
+    if studies.iter().all(|study| study.cells.is_empty() && study.unserved.is_empty()) {
+        return Err(wrong("--fleet", "no class has both a workload and demand", "declare them (docs/economics.md)"));
+    }
+    Ok(Report::of(traces, policy, studies))
+}
+
+impl Study {
+    /// Plays the cases.
+    ///
+    /// # Errors
+    /// A policy fails on a question.
+    pub fn run(title: &str, recipes: &[Recipe], policy: &Policy, against: &[Against]) -> Result<Self, Error> {
+        let parts: Vec<Self> =
+            recipes.par_iter().with_max_len(1).map(|make| play(&make(), policy, against)).collect::<Result<_, _>>()?;
+        let mut all = Self { title: title.to_owned(), cases: parts.len(), ..Self::default() };
+        for part in parts {
+            all.policy_evaluations += part.policy_evaluations;
+            all.refused_plans += part.refused_plans;
+            part.unbelieved.into_iter().for_each(|(why, count)| *all.unbelieved.entry(why).or_default() += count);
+            all.unserved.extend(part.unserved);
+            all.caveats.extend(part.caveats);
+            all.cells.extend(part.cells);
+            all.picture = all.picture.or(part.picture);
+        }
+        let saved = all.cells.iter().map(|cell| cell.optimum().cost - cell.scores[Oracle::NoCompliance.name()].cost);
+        all.price_of_compliance = dollars(saved.sum());
+        let oracles = Oracle::ALL.map(|oracle| (oracle.name().to_owned(), Role::Hindsight));
+        let players =
+            [(PRODUCT.to_owned(), Role::Product)].into_iter().chain(against.iter().map(Against::player)).chain(oracles);
+        all.rows = summarise(&all.cells, players.collect());
+        Ok(all)
+    }
+}
+
+fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Error> {
+    let (own, mut others) = (replay(case, policy)?, Vec::new());
+    for rival in against {
+        if let Against::Policy(policy) = rival {
+            others.push((rival.player().0, replay(case, policy)?));
+        }
+    }
+    let market = Market::of(case, |r| r.at);
+    let known = case.readings.iter().any(|r| r.at != r.available_at).then(|| Market::of(case, |r| r.available_at));
+    let served = |subject: &Subject| subject.path(&own).first().is_some_and(|step| !step.weights.is_empty());
+    let (subjects, unserved): (Vec<_>, Vec<_>) = Subject::all(case, &market).into_iter().partition(served);
+    let field = Field { market: &market, known: known.as_ref(), own: &own, others: &others, against };
+    let caveats = fleets::unplaced(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case));
+    Ok(Study {
+        policy_evaluations: own.evaluations + others.iter().map(|other| other.1.evaluations).sum::<usize>(),
+        refused_plans: own.refused,
+        unbelieved: own.unbelieved.clone(),
+        unserved: unserved.iter().map(Subject::name).collect(),
+        caveats: caveats.chain(case.caveats.iter().cloned()).collect(),
+        cells: subjects.par_iter().map(|subject| field.cell(subject)).collect(),
+        picture: subjects.get(subjects.len().saturating_sub(3)).map(|subject| field.picture(subject)),
+        ..Study::default()
+    })
+}
+
+/// What the subjects of a case share.
+struct Field<'a> {
+    /// As it turned out: for bills and oracles.
+    market: &'a Market,
+    /// As it was known, where that differs: for rivals.
+    known: Option<&'a Market>,
+    own: &'a Replay,
+    others: &'a [(String, Replay)],
+    against: &'a [Against],
+}
+
+impl Field<'_> {
+    fn cell(&self, subject: &Subject) -> Cell {
+        let (case, mask, path, rates) =
+            (subject.case, &self.own.mask, subject.path(self.own), subject.rates(self.market));
+        let judge = Judge { subject, rates: &rates, mask };
+        let game = menu::game(subject, &rates, mask, &path[0].weights);
+        let seen = self.known.map(|known| menu::game(subject, &subject.rates(known), mask, &path[0].weights));
+        let mut scores = BTreeMap::from([(PRODUCT.to_owned(), judge.score(&path))]);
+        scores.extend(self.others.iter().map(|(name, replay)| (name.clone(), judge.score(&subject.path(replay)))));
+        for rival in self.against {
+            if let Against::Baseline(rule) = rival {
+                let game = seen.as_ref().filter(|_| *rule != Baseline::StaticBest).unwrap_or(&game);
+                scores.insert(rule.name().to_owned(), judge.score(&menu::path(game, &rule.route(game))));
+            }
+        }
+        for oracle in Oracle::ALL {
+            let path = menu::path(&game, &oracle.route(&game));
+            scores.insert(
+                oracle.name().to_owned(),
+                if oracle == Oracle::FreeMoves { judge.running(&path) } else { judge.score(&path) },
+            );
+        }
+        let migration = dollars(case.fleet.classes[subject.class().at()].migration_cost);
+        Cell {
+            origin: case.origin.clone(),
+            days: case.time(case.ticks).0 as f64 / DAY.0 as f64,
+            class: subject.name(),
+            migration,
+            shares: !subject.costing.workload.one_site
+                && game.layouts.iter().zip(&game.open).any(|(layout, open)| *open && layout.len() > 1),
+            scores,
+        }
+    }
+
+    fn picture(&self, subject: &Subject) -> Picture {
+        let (case, path) = (subject.case, subject.path(self.own));
+        let game = menu::game(subject, &subject.rates(self.market), &self.own.mask, &path[0].weights);
+        let lane = |at: usize| {
+            let prices = &self.market.prices[at];
+            let mut turns: Vec<_> =
+                prices.iter().map(|(tick, price)| (*tick, price.is_some_and(|p| !p.available))).collect();
+            turns.dedup_by_key(|turn| turn.1);
+            turns.push((case.ticks, false));
+            let gaps =
+                turns.windows(2).filter(|pair| pair[0].1).map(|pair| [case.time(pair[0].0), case.time(pair[1].0)]);
+            (at, case.fleet.regions[at].name.to_string(), gaps.collect())
+        };
+        let migration = case.fleet.classes[subject.class().at()].migration_cost;
+        Picture {
+            caption: format!("{} on {}, at {migration} a move", subject.name(), case.origin.trace),
+            end: case.time(case.ticks),
+            lanes: (0..case.fleet.regions.len()).filter(|at| !case.fleet.regions[*at].vantage_only).map(lane).collect(),
+            paths: [path, menu::path(&game, &Oracle::Optimum.route(&game))],
+        }
+    }
+}

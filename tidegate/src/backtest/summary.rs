@@ -1,0 +1,163 @@
+//! From cells to one row for each player: ratios, how sure they are, and who is beaten in everything.
+
+use crate::backtest::score::Score;
+use crate::backtest::seeded;
+use crate::backtest::study::{Cell, PRODUCT};
+use rand::RngExt;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+const RESAMPLES: usize = 500;
+/// Days that are drawn together: spells and regret outlast a midnight.
+const BLOCK: usize = 3;
+
+/// What a player is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    /// The controller under the policy.
+    Product,
+    /// Could run in its place.
+    Rival,
+    /// Knows the future: a measure, and no contestant.
+    Hindsight,
+}
+
+/// Of ratios to the optimum.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+pub struct Spread {
+    /// How many.
+    pub cells: usize,
+    /// Each counts the same.
+    pub mean: f64,
+    /// By nearest rank.
+    pub p95: f64,
+    /// The largest.
+    pub worst: f64,
+}
+
+impl Spread {
+    /// None of none.
+    pub fn of(ratios: impl IntoIterator<Item = f64>) -> Option<Self> {
+        let mut all: Vec<f64> = ratios.into_iter().collect();
+        let (p95, worst) = (quantile(&mut all, 950)?, quantile(&mut all, 1_000)?);
+        Some(Self { cells: all.len(), mean: all.iter().sum::<f64>() / all.len() as f64, p95, worst })
+    }
+}
+
+/// The least that so many per mille of the values do not exceed; sorts them.
+pub fn quantile(values: &mut [f64], per_mille: usize) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    values.get((values.len() * per_mille).div_ceil(1_000).checked_sub(1)?).copied()
+}
+
+/// One player in all cells of a study.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Row {
+    /// Who.
+    pub player: String,
+    /// What.
+    pub role: Role,
+    /// To the optimum.
+    pub ratio: Spread,
+    /// 95 % for the mean; none: no trace has two blocks of days.
+    pub interval: Option<[f64; 2]>,
+    /// 95 % for the mean less the product's, on the same days.
+    pub above_product: Option<[f64; 2]>,
+    /// By rising dollars of a move.
+    pub by_migration: Vec<(f64, Spread)>,
+    /// Of all cells.
+    pub total: Score,
+    /// Return flaps beyond the optimum's, cell by cell, on single sites.
+    pub flaps_above_optimum: u32,
+    /// The same in cells with [`Cell::shares`].
+    pub flaps_above_with_shares: u32,
+    /// A contestant that broke a rule.
+    pub disqualified: bool,
+    /// No other contestant that kept the rules is as good in billed dollars, carbon and SLO minutes, and better in one.
+    pub pareto: bool,
+}
+
+pub(crate) fn summarise(cells: &[Cell], players: Vec<(String, Role)>) -> Vec<Row> {
+    let mut migrations: Vec<f64> = cells.iter().map(|cell| cell.migration).collect();
+    migrations.sort_by(f64::total_cmp);
+    migrations.dedup();
+    let draws = draws(cells);
+    let product = resampled(cells, &draws, PRODUCT);
+    let interval = |mut means: Vec<f64>| Some([quantile(&mut means, 25)?, quantile(&mut means, 975)?]);
+    let row = |(player, role): (String, Role)| {
+        let at =
+            |m: &f64| Some((*m, Spread::of(cells.iter().filter(|c| c.migration == *m).map(|c| c.ratio(&player)))?));
+        let total = cells.iter().map(|cell| &cell.scores[&player]).fold(Score::default(), Score::plus);
+        let means = if total.unserved > 0 { Vec::new() } else { resampled(cells, &draws, &player) };
+        let above = |shares: bool| {
+            cells
+                .iter()
+                .filter(|c| c.shares == shares)
+                .map(|c| c.scores[&player].flaps.saturating_sub(c.optimum().flaps))
+                .sum()
+        };
+        Some(Row {
+            role,
+            ratio: Spread::of(cells.iter().map(|cell| cell.ratio(&player)))?,
+            above_product: interval(means.iter().zip(&product).map(|(own, product)| own - product).collect()),
+            interval: interval(means),
+            by_migration: migrations.iter().filter_map(at).collect(),
+            flaps_above_optimum: above(false),
+            flaps_above_with_shares: above(true),
+            disqualified: role != Role::Hindsight && total.violations() > 0,
+            pareto: false,
+            total,
+            player,
+        })
+    };
+    let mut rows: Vec<Row> = players.into_iter().filter_map(row).collect();
+    // In thousandths: the order in which floats were summed beats nobody.
+    let point = |row: &Row| {
+        let figures =
+            [row.total.billed(), row.total.carbon_kg, row.total.slo_minutes].map(|f| (f * 1e3).round() as i64);
+        (row.role != Role::Hindsight && !row.disqualified && row.total.unserved == 0).then_some(figures)
+    };
+    let points: Vec<[i64; 3]> = rows.iter().filter_map(point).collect();
+    for row in &mut rows {
+        row.pareto =
+            point(row).is_some_and(|own| !points.iter().any(|p| *p != own && p.iter().zip(own).all(|(a, b)| *a <= b)));
+    }
+    rows
+}
+
+/// By trace, resample and day: how often the day is drawn. The circular block bootstrap of Politis and Romano (1992). Cells of
+/// one trace see the same days, or a thousand of them would pass for a thousand months.
+fn draws(cells: &[Cell]) -> BTreeMap<&str, Vec<Vec<f64>>> {
+    let (mut lengths, mut rng) = (BTreeMap::<&str, usize>::new(), seeded(0));
+    for cell in cells {
+        let days = lengths.entry(&cell.origin.trace).or_default();
+        *days = (cell.origin.first_day + cell.optimum().daily.len()).max(*days);
+    }
+    if lengths.values().all(|days| *days < 2 * BLOCK) {
+        return BTreeMap::new();
+    }
+    let mut draw = |days: usize| {
+        let mut counts = vec![0.0; days];
+        let blocks = std::iter::repeat_with(|| rng.random_range(0..days)).flat_map(|first| first..first + BLOCK);
+        blocks.take(days).for_each(|day| counts[day % days] += 1.0);
+        counts
+    };
+    lengths.into_iter().map(|(trace, days)| (trace, (0..RESAMPLES).map(|_| draw(days)).collect())).collect()
+}
+
+/// The mean ratio in each resample.
+fn resampled(cells: &[Cell], draws: &BTreeMap<&str, Vec<Vec<f64>>>, player: &str) -> Vec<f64> {
+    let mut sums = vec![(0.0, 0.0); RESAMPLES];
+    for cell in cells {
+        let scores = [&cell.scores[player], cell.optimum()];
+        for (sum, counts) in sums.iter_mut().zip(draws.get(cell.origin.trace.as_str()).into_iter().flatten()) {
+            let [own, best] = scores
+                .map(|s| s.daily.iter().zip(&counts[cell.origin.first_day..]).map(|(cost, n)| cost * n).sum::<f64>());
+            // A short life counts as much as was drawn of it.
+            let whole = crate::backtest::dollars(scores[1].cost).max(1e-12);
+            *sum = (sum.0 + own / whole, sum.1 + best / whole);
+        }
+    }
+    sums.into_iter().filter(|sum| sum.1 > 0.0).map(|(own, best)| own / best).collect()
+}

@@ -1,0 +1,335 @@
+//! Files of traces, read as they are. What a file holds is told by its first column (`docs/backtest.md`).
+
+use crate::backtest::{DAY, Error, median, money, wrong};
+use csv::StringRecord;
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::path::Path;
+use tidegate_domain::{CarbonMethod, Fact, MilliRps, Millis, Name, Reading, RegionName, Signal, Wall};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+/// Folders below the one that is named are looked into, so deep.
+const DEPTH: usize = 3;
+const READINGS: [&str; 6] = ["at_ms", "available_at_ms", "fresh_until_ms", "subject", "signal", "value"];
+
+/// How many spot machines were to be had.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Availability {
+    /// The file's, without its ending; with its folder where another file has that name.
+    pub name: String,
+    /// Made up here, not read.
+    pub generated: bool,
+    /// Between two rows.
+    pub tick: Millis,
+    /// Names and counts by tick; two at least, all as long.
+    pub sites: Vec<(String, Vec<u32>)>,
+}
+
+impl Availability {
+    /// Rows.
+    #[must_use]
+    pub fn ticks(&self) -> usize {
+        self.sites[0].1.len()
+    }
+    /// Rows of so many days.
+    #[must_use]
+    pub fn ticks_of(&self, days: u64) -> usize {
+        (days * DAY.0).div_ceil(self.tick.0) as usize
+    }
+    /// These rows alone.
+    #[must_use]
+    pub fn part(&self, rows: &Range<usize>) -> Self {
+        let sites = self.sites.iter().map(|(name, counts)| (name.clone(), counts[rows.clone()].to_vec())).collect();
+        Self { name: self.name.clone(), sites, ..*self }
+    }
+}
+
+/// The carbon of one power grid.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Grid {
+    /// `ES`, `US-CAL-CISO`.
+    pub zone: String,
+    /// That of its middle hour; 0 where it is made up.
+    pub year: i32,
+    /// Made up here, not read.
+    pub generated: bool,
+    /// Milligrams of CO₂e per kWh by hour, direct and over the life cycle; never empty.
+    pub hours: Vec<(u64, u64)>,
+}
+
+/// All that a folder holds.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Traces {
+    /// By path.
+    pub availability: Vec<Availability>,
+    /// By zone, one of each.
+    pub grids: Vec<Grid>,
+    /// From, to, round trip.
+    pub rtts: Vec<(String, String, Millis)>,
+    /// A server's history, by `available_at`.
+    pub readings: Vec<Reading>,
+    /// What was skipped, filled in or chosen.
+    pub notes: Vec<String>,
+}
+
+impl Traces {
+    /// Every `.csv` in and below `path`, or that one file.
+    ///
+    /// # Errors
+    /// The first fault, with file, line and column; or there is neither availability nor a history.
+    pub fn read(path: &Path) -> Result<Self, Error> {
+        let mut traces = Self::default();
+        traces.take(path, 0)?;
+        traces.readings.sort_by_key(|r| r.available_at);
+        if traces.availability.is_empty() && traces.readings.is_empty() {
+            let mend = "add a .csv that begins with `elapsed_s` or `at_ms` (docs/backtest.md), or leave --traces out";
+            traces.notes.insert(0, "no trace of availability and no readings".to_owned());
+            return Err(wrong(path.display(), traces.notes.join("; "), mend));
+        }
+        traces.choose_years();
+        Ok(traces)
+    }
+
+    /// One file of each grid: of the year that most files have, so that like is compared with like, and of those the latest.
+    fn choose_years(&mut self) {
+        let years: Vec<i32> = self.grids.iter().map(|grid| grid.year).collect();
+        self.grids.sort_by_cached_key(|g| {
+            (g.zone.clone(), Reverse((years.iter().filter(|y| **y == g.year).count(), g.year)))
+        });
+        self.grids.dedup_by(|a, b| a.zone == b.zone);
+        if !years.is_empty() {
+            let used: Vec<String> = self.grids.iter().map(|grid| format!("{} {}", grid.zone, grid.year)).collect();
+            let files = format!("{} of {} files", used.len(), years.len());
+            self.notes.push(format!("Grids, which made-up spot sites take in turn: {} ({files}).", used.join(", ")));
+        }
+    }
+
+    /// Between two zones, or else the first zones of their countries.
+    pub(crate) fn rtt(&self, from: &str, to: &str) -> Option<Millis> {
+        let exact = self.rtts.iter().find(|(a, b, _)| a == from && b == to);
+        let alike = |a: &str, b: &str| a.split('-').next() == b.split('-').next();
+        exact.or_else(|| self.rtts.iter().find(|(a, b, _)| alike(a, from) && alike(b, to))).map(|found| found.2)
+    }
+
+    fn take(&mut self, path: &Path, depth: usize) -> Result<(), Error> {
+        if path.is_dir() && depth <= DEPTH {
+            let entries = path.read_dir().map_err(|e| wrong(path.display(), e, "make it readable"))?.flatten();
+            let mut paths: Vec<_> =
+                entries.filter(|e| !e.file_name().to_string_lossy().starts_with('.')).map(|e| e.path()).collect();
+            paths.sort();
+            return paths.iter().try_for_each(|below| self.take(below, depth + 1));
+        }
+        if depth > 0 && path.extension().is_none_or(|e| !e.eq_ignore_ascii_case("csv")) {
+            return Ok(());
+        }
+        let file = File::read(path)?;
+        // A server exports its cost records beside its readings.
+        if file.header.iter().any(|column| column == "BilledCost") {
+            return Ok(());
+        }
+        if file.rows.is_empty() {
+            return Err(wrong(path.display(), "it has no rows", "fill it, or take it away"));
+        }
+        match &file.header[0] {
+            "elapsed_s" if file.header.len() == 2 => {
+                self.notes.push(file.note("skipped, for a choice needs two sites"))
+            }
+            "elapsed_s" => {
+                let mut read = file.availability(&mut self.notes)?;
+                // Cases are told apart by it.
+                while self.availability.iter().any(|other| other.name == read.name) {
+                    let folder = path.parent().and_then(Path::file_name).unwrap_or_default();
+                    read.name += &format!(" in {}", folder.display());
+                }
+                self.availability.push(read);
+            }
+            "datetime_utc" => self.grids.push(file.grid(&mut self.notes)?),
+            "origin" => {
+                for (row, to) in file.rows.iter().flat_map(|row| (1..row.len()).map(move |to| (row, to))) {
+                    if !row[to].is_empty() {
+                        self.rtts.push((
+                            row[0].to_owned(),
+                            file.header[to].to_owned(),
+                            Millis(file.number(row, to)?.round() as u64),
+                        ));
+                    }
+                }
+            }
+            "at_ms" if file.header.iter().eq(READINGS) => {
+                for row in &file.rows {
+                    self.readings.push(file.reading(row)?);
+                }
+            }
+            _ => {
+                let mend =
+                    format!("begin with `elapsed_s`, `datetime_utc` or `origin`, or write `{}`", READINGS.join(","));
+                return Err(wrong(format!("{}:1", path.display()), "no trace has such a header", &mend));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Every row is as long as the header.
+struct File<'a> {
+    path: &'a Path,
+    header: StringRecord,
+    rows: Vec<StringRecord>,
+}
+
+impl<'a> File<'a> {
+    fn read(path: &'a Path) -> Result<Self, Error> {
+        let text = std::fs::read_to_string(path)
+            .map_err(|e| wrong(path.display(), e, "name a folder of .csv files in UTF-8"))?;
+        // The reader counts a line too few after a carriage return.
+        let text = text.replace("\r\n", "\n");
+        let broken = |e| wrong(path.display(), e, "give every row as many fields as the header has");
+        let mut reader = csv::ReaderBuilder::new().trim(csv::Trim::All).from_reader(text.as_bytes());
+        let header = reader.headers().map_err(broken)?.clone();
+        let rows: Vec<StringRecord> = reader.records().collect::<Result<_, _>>().map_err(broken)?;
+        Ok(Self { path, header, rows })
+    }
+
+    fn stem(&self) -> String {
+        self.path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    fn note(&self, what: &str) -> String {
+        format!("{}: {what}.", self.stem())
+    }
+
+    fn counted(&self, what: &str, count: usize) -> Option<String> {
+        (count > 0).then(|| self.note(&format!("{what}: {count}")))
+    }
+
+    fn fault(&self, row: &StringRecord, column: usize, wanted: &str) -> Error {
+        let line = row.position().map_or(0, csv::Position::line);
+        let place = format!("{}:{line}, column `{}`", self.path.display(), &self.header[column]);
+        wrong(place, format!("`{}` cannot stand here", &row[column]), &format!("write {wanted}"))
+    }
+
+    fn number(&self, row: &StringRecord, column: usize) -> Result<f64, Error> {
+        let number = row[column].parse().ok().filter(|n| (0.0..1e12).contains(n));
+        number.ok_or_else(|| self.fault(row, column, "a number, 0 or more and below 10¹²"))
+    }
+
+    fn thousandths(&self, row: &StringRecord, column: usize) -> Result<u64, Error> {
+        Ok((self.number(row, column)? * 1_000.0).round() as u64)
+    }
+
+    /// The usual time between rows. A sampler may be a little early or late; a row that is missing would shift all after it.
+    fn tick(&self, notes: &mut Vec<String>) -> Result<Millis, Error> {
+        let times: Vec<u64> = self.rows.iter().map(|row| self.thousandths(row, 0)).collect::<Result<_, _>>()?;
+        let gaps = || times.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
+        let tick = median(gaps()).filter(|tick| (1_000..=DAY.0).contains(tick));
+        let tick = tick.ok_or_else(|| self.fault(&self.rows[1], 0, "times between a second and a day apart"))?;
+        if let Some(at) = gaps().position(|gap| gap.abs_diff(tick) > tick / 10) {
+            let due = (times[at] + tick) as f64 / 1e3;
+            return Err(self.fault(
+                &self.rows[at + 1],
+                0,
+                &format!("{due}: rows are evenly spaced, and none is missing"),
+            ));
+        }
+        notes.extend(self.counted("uneven steps that were taken as even", gaps().filter(|gap| *gap != tick).count()));
+        Ok(Millis(tick))
+    }
+
+    fn availability(&self, notes: &mut Vec<String>) -> Result<Availability, Error> {
+        if !(3..=65).contains(&self.header.len()) || self.rows.len() < 2 {
+            return Err(wrong(
+                self.path.display(),
+                "too few rows, or too few or many sites",
+                "give 2 to 64 sites, and two rows at least",
+            ));
+        }
+        let (tick, mut blank) = (self.tick(notes)?, 0);
+        let mut sites: Vec<_> = self.header.iter().skip(1).map(|name| (name.to_owned(), Vec::<u32>::new())).collect();
+        for row in &self.rows {
+            for (column, (_, counts)) in sites.iter_mut().enumerate() {
+                if row[column + 1].is_empty() {
+                    blank += 1;
+                    counts.push(counts.last().copied().unwrap_or(0));
+                } else {
+                    counts.push(self.number(row, column + 1)? as u32);
+                }
+            }
+        }
+        notes.extend(self.counted("blank cells that have the count before", blank));
+        Ok(Availability { name: self.stem(), generated: false, tick, sites })
+    }
+
+    /// An hour without a figure has the one before.
+    fn grid(&self, notes: &mut Vec<String>) -> Result<Grid, Error> {
+        let column = |name: &str| {
+            self.header.iter().position(|h| h == name).filter(|at| self.rows.iter().any(|row| !row[*at].is_empty()))
+        };
+        let (direct, lifecycle) = match (column("direct_g_per_kwh"), column("lifecycle_g_per_kwh")) {
+            (Some(direct), Some(lifecycle)) => (direct, lifecycle),
+            (Some(only), None) | (None, Some(only)) => {
+                notes.push(self.note(&format!("`{}` stands for both direct and life cycle", &self.header[only])));
+                (only, only)
+            }
+            (None, None) => {
+                let mend = "fill a column `direct_g_per_kwh` or `lifecycle_g_per_kwh`";
+                return Err(wrong(format!("{}:1", self.path.display()), "no figure of carbon", mend));
+            }
+        };
+        let mut missing = 0;
+        let (mut hours, mut first, mut last) = (Vec::new(), None, i64::MIN);
+        for row in self.rows.iter().filter(|row| !row[direct].is_empty() && !row[lifecycle].is_empty()) {
+            let text = row[0].replacen(' ', "T", 1);
+            let at = [format!("{text}Z"), text].iter().find_map(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+            let at = at.map(OffsetDateTime::unix_timestamp).filter(|at| *at > last);
+            last =
+                at.ok_or_else(|| self.fault(row, 0, "a time like `2021-01-01 00:00:00`, later than the row before"))?;
+            let hour = ((last - *first.get_or_insert(last)) / 3_600) as usize;
+            if hour >= hours.len() {
+                missing += hour - hours.len();
+                hours.resize(hour, hours.last().copied().unwrap_or_default());
+                hours.push((self.thousandths(row, direct)?, self.thousandths(row, lifecycle)?));
+            }
+        }
+        if hours.is_empty() {
+            return Err(self.fault(&self.rows[0], lifecycle, "both figures in one row at least"));
+        }
+        notes.extend(self.counted("missing hours that have the figure before", missing));
+        let stem = self.stem();
+        let zone: Vec<&str> =
+            stem.split('-').take_while(|part| !part.starts_with(|c: char| c.is_ascii_digit())).collect();
+        let middle = OffsetDateTime::from_unix_timestamp(last - hours.len() as i64 / 2 * 3_600);
+        Ok(Grid { zone: zone.join("-"), year: middle.map_or(0, OffsetDateTime::year), generated: false, hours })
+    }
+
+    fn reading(&self, row: &StringRecord) -> Result<Reading, Error> {
+        let time = |column: usize| {
+            let ms = row[column].parse().ok().filter(|ms| *ms >= 0);
+            ms.map(Wall).ok_or_else(|| self.fault(row, column, "whole milliseconds since 1970"))
+        };
+        let of = |signal| match RegionName::new(&row[3]) {
+            Ok(region) => Ok(Fact::Region(region, signal)),
+            Err(_) => Err(self.fault(row, 3, "a region, like `aws/us-east-1`")),
+        };
+        let carbon = |method| of(Signal::Carbon(self.thousandths(row, 5)?, method));
+        let fact = match &row[4] {
+            "on_demand" => of(Signal::OnDemand(money(self.number(row, 5)?)))?,
+            "spot" => of(Signal::Spot(money(self.number(row, 5)?)))?,
+            "available" => of(Signal::Available(self.number(row, 5)? > 0.0))?,
+            "carbon_average_lifecycle" => carbon(CarbonMethod::AverageLifecycle)?,
+            "carbon_average_direct" => carbon(CarbonMethod::AverageDirect)?,
+            "carbon_marginal" => carbon(CarbonMethod::Marginal)?,
+            "eviction" => Fact::Eviction { endpoint: row[3].to_owned() },
+            "demand" => {
+                let named =
+                    row[3].split_once('@').and_then(|(class, group)| Some((class.to_owned(), Name::new(group).ok()?)));
+                let (class, group) = named.ok_or_else(|| self.fault(row, 3, "`service/class@group`"))?;
+                Fact::Demand { class, group, load: MilliRps(self.thousandths(row, 5)?) }
+            }
+            _ => {
+                let known = "on_demand, spot, available, carbon_average_lifecycle, carbon_average_direct, carbon_marginal, eviction or demand";
+                return Err(self.fault(row, 4, known));
+            }
+        };
+        Ok(Reading { fact, at: time(0)?, available_at: time(1)?, fresh_until: time(2)? })
+    }
+}

@@ -1,0 +1,169 @@
+//! `patroni promote`: for databases that Patroni runs. It needs no server: residency is read from the configuration's files.
+
+use crate::args::{Global, duration_ms};
+use crate::client::read_secret;
+use crate::config::{bundle, load};
+use crate::failure::Failure;
+use crate::patroni::{Cluster, Fence, PromoteError, Promotion, Refusal, Request, promote};
+use crate::show;
+use crate::ui::{out, when};
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+use tidegate_domain::{ClassIx, LossBound, Millis, MoveKind, RegionIx, Wall};
+use tidegate_identity::{is_near, refuse_plain_text};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PatroniVerb {
+    /// Demote the primary cluster and promote its standby cluster, if residency, lag and fence allow it.
+    Promote(Promote),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Promote {
+    /// The REST API of every member of the cluster that has taken the writes, dead ones too.
+    #[arg(long, required = true, value_delimiter = ',', value_name = "URL,...", value_parser = url)]
+    primary: Vec<String>,
+    /// The REST API of every member of the standby cluster.
+    #[arg(long, required = true, value_delimiter = ',', value_name = "URL,...", value_parser = url)]
+    standby: Vec<String>,
+    /// The fleet's configuration directory.
+    #[arg(long, value_name = "DIR")]
+    config: PathBuf,
+    /// The class whose permitted set holds for this data, such as `payroll/eu`.
+    #[arg(long)]
+    class: String,
+    /// File (mode 0600) that holds USER:PASSWORD of both clusters' REST APIs.
+    #[arg(long, value_name = "FILE")]
+    login_file: Option<PathBuf>,
+    /// Certificates (PEM) of the authorities that signed those of the REST APIs; without it, the system's.
+    #[arg(long, value_name = "FILE")]
+    patroni_ca: Option<PathBuf>,
+    /// What the primary has written must reach the standby cluster within this.
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "10s")]
+    max_lag: u64,
+    /// You vouch that the members of --primary that do not answer are stopped and stay so. Nothing checks it.
+    #[arg(long)]
+    fenced: bool,
+    /// Where the primary is gone: accept the loss of what was committed in so long before now (`5m`), or `unknown`.
+    #[arg(long, value_name = "DURATION|unknown", value_parser = loss_bound)]
+    loss_bound: Option<LossBound>,
+    /// How long Patroni may take for each step.
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "2m")]
+    timeout: u64,
+    /// Only say what would happen.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+fn url(text: &str) -> Result<String, &'static str> {
+    let url = reqwest::Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = url
+        .filter(|url| url.password().is_none())
+        .ok_or("write https://HOST:8008; a password belongs in --login-file")?;
+    Ok(url.as_str().trim_end_matches('/').to_owned())
+}
+
+fn loss_bound(text: &str) -> Result<LossBound, String> {
+    if text == "unknown" { Ok(LossBound::Whatever) } else { duration_ms(text).map(|ms| LossBound::UpTo(Millis(ms))) }
+}
+
+#[derive(Serialize)]
+struct Told {
+    api_version: &'static str,
+    dry_run: bool,
+    #[serde(flatten)]
+    promotion: Promotion,
+}
+
+pub(crate) async fn patroni(global: &Global, verb: &PatroniVerb) -> Result<u8, Failure> {
+    let PatroniVerb::Promote(wish) = verb;
+    let now = UNIX_EPOCH.elapsed().ok().and_then(|since| i64::try_from(since.as_millis()).ok());
+    let request = Request {
+        permitted: permitted(wish)?,
+        max_lag: Millis(wish.max_lag),
+        fenced: wish.fenced,
+        loss: wish.loss_bound,
+        dry_run: wish.dry_run,
+        timeout: Millis(wish.timeout),
+        now: Wall(now.ok_or_else(|| Failure::new("this machine's clock is before 1970", "set it"))?),
+    };
+    if let Some(twice) = wish.primary.iter().find(|url| wish.standby.contains(url)) {
+        return Err(Failure::usage(format!("{twice} is named for both clusters"), "check --primary and --standby"));
+    }
+    let (primary, standby) = (cluster(global, wish, &wish.primary)?, cluster(global, wish, &wish.standby)?);
+    let promotion = promote(&primary, &standby, &request).await.map_err(|error| failure(&error))?;
+    show(global.output, &Told { api_version: tidegate_api::VERSION, dry_run: wish.dry_run, promotion }, tell)?;
+    Ok(0)
+}
+
+/// The regions that both the class's permitted set and the policy allow.
+fn permitted(wish: &Promote) -> Result<BTreeSet<String>, Failure> {
+    let loaded = load(&wish.config)?;
+    let (fleet, mask) = (&loaded.fleet, bundle(&loaded)?.mask(&loaded.fleet, None).mask);
+    let names: Vec<String> = (0..fleet.classes.len()).map(|class| fleet.class_name(class.into())).collect();
+    let class = names.iter().position(|name| *name == wish.class).map(ClassIx::from).ok_or_else(|| {
+        let (dir, class) = (wish.config.display(), &wish.class);
+        Failure::usage(format!("--class: {dir} has no class `{class}`"), format!("name one of {}", names.join(", ")))
+    })?;
+    let allowed = fleet.regions.iter().enumerate().filter(|(at, region)| {
+        fleet.permits(class, RegionIx::from(*at)) && mask.allows(class, region.jurisdiction, MoveKind::Safety)
+    });
+    Ok(allowed.map(|(_, region)| region.name.to_string()).collect())
+}
+
+fn cluster(global: &Global, wish: &Promote, urls: &[String]) -> Result<Cluster, Failure> {
+    let mut login = None;
+    if let Some(file) = &wish.login_file {
+        let text = read_secret(file, "login file", "--login-file")?;
+        let malformed = || Failure::usage(format!("login file {} has no colon", file.display()), "write USER:PASSWORD");
+        let (user, password) = text.split_once(':').ok_or_else(malformed)?;
+        login = Some((user.to_owned(), password.to_owned()));
+        if let Some(far) = urls.iter().find(|url| !url.starts_with("https:") && !is_near(url)) {
+            refuse_plain_text(&[format!("the password to {far}")], global.insecure_plaintext)?;
+        }
+    }
+    Ok(Cluster { http: http(wish)?, urls: urls.to_vec(), login })
+}
+
+/// Patroni's certificates are not those of Tidegate's parts, so --tls-ca does not apply.
+fn http(wish: &Promote) -> Result<reqwest::Client, Failure> {
+    let mut http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+    if let Some(file) = &wish.patroni_ca {
+        let read = std::fs::read(file).ok().and_then(|pem| reqwest::Certificate::from_pem_bundle(&pem).ok());
+        let unread =
+            || Failure::usage(format!("--patroni-ca: no certificate in {}", file.display()), "name a PEM file");
+        http = http.tls_certs_only(read.filter(|all| !all.is_empty()).ok_or_else(unread)?);
+    }
+    http.build().map_err(|e| Failure::new(format!("no HTTP client: {e}"), ""))
+}
+
+fn failure(error: &PromoteError) -> Failure {
+    let (code, next) = match error {
+        PromoteError::Refused(all) if all.iter().any(|refusal| matches!(refusal, Refusal::Forbidden(..))) => (4, ""),
+        PromoteError::Refused(_) => (6, ""),
+        PromoteError::Denied(_) => (1, "check --login-file, and `restapi` in patroni.yml"),
+        PromoteError::Demoting(_) => {
+            (1, "perhaps nobody takes writes: run this again, or go back by swapping --primary and --standby")
+        }
+        PromoteError::Promoting(_) => (1, "read the log of the standby leader's Patroni, then run this again"),
+    };
+    Failure::new(error.to_string(), next).with_code(code)
+}
+
+fn tell(told: &Told) {
+    let Promotion { leader, fence_proof, bound_bytes, safe_until_ms } = &told.promotion;
+    let Some(fence) = fence_proof else { return out!("{leader} is promoted already; nothing was changed") };
+    out!("{leader} {}", if told.dry_run { "would be promoted; nothing was changed" } else { "takes writes" });
+    match fence {
+        Fence::Demoted => out!("fence: demotion, confirmed by every member of the old cluster"),
+        Fence::Vouched => out!("fence: NOT PROVEN, your word alone; a silent member that starts again may take writes"),
+    }
+    match (bound_bytes, safe_until_ms) {
+        (Some(bytes), _) => out!("loss: {bytes} bytes"),
+        (None, Some(at)) => out!("loss: whatever was committed after {}", when(*at)),
+        (None, None) => out!("loss: unknown"),
+    }
+}

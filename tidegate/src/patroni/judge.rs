@@ -1,0 +1,159 @@
+//! What speaks against a promotion, from what both clusters say. No IO; what is unknown is refused.
+
+use crate::patroni::Request;
+use crate::patroni::rest::{Listed, Status, View};
+use tidegate_domain::{LossBound, Millis, Wall};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// The tag in `patroni.yml` that says in which region of the fleet a member stands.
+const REGION: &str = "tidegate_region";
+
+/// One reason not to promote. Each sentence ends with what lifts it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    /// With the addresses that are silent.
+    #[error("the standby cluster has no leader that answers (silent: [{}]): name all its members with --standby", .0.join(", "))]
+    NoLeader(Vec<String>),
+    /// This member has no region.
+    #[error("nobody knows where {0} stands: set `tags.{REGION}` in its patroni.yml")]
+    Unplaced(String),
+    /// This member stands in this region.
+    #[error("{0} stands in {1}, where this data may not be: only another permitted set lifts that")]
+    Forbidden(String, String),
+    /// This cluster is in maintenance mode.
+    #[error("the {0} cluster is paused, so Patroni would change no role: run `patronictl resume`")]
+    Paused(&'static str),
+    /// This member of the primary cluster has another system identifier.
+    #[error("{0} holds another database than the standby cluster: check --primary and --standby")]
+    OtherSystem(String),
+    /// This member of the primary cluster takes writes, and the other cluster is no standby.
+    #[error("the cluster to promote is no standby cluster, and {0} takes writes: stop one of the two now")]
+    TwoPrimaries(String),
+    /// The cluster that was named as primary is itself the standby of a third.
+    #[error("no fence: the primary cluster follows a third one, which may take writes; name that one with --primary")]
+    FollowsAnother,
+    /// This member of the primary cluster may take writes.
+    #[error("no fence: {0} cannot show that it takes no writes; stop it for good, then say --fenced")]
+    Unfenced(String),
+    /// Patroni knows this member of the primary cluster, and it was not asked.
+    #[error("no fence: the primary cluster has a member {0} that was not asked; add it to --primary")]
+    Unasked(String),
+    /// The primary cluster cannot be told to stay in recovery.
+    #[error(
+        "no fence: the primary cluster answers, but its configuration store does not; mend that, or stop all its members"
+    )]
+    NoStore,
+    /// The standby leader is not known to follow the primary's timeline.
+    #[error("the standby leader is not known to be on the primary's timeline: let it catch up, or build it anew")]
+    OtherTimeline,
+    /// So many bytes have not arrived within the limit.
+    #[error("the standby leader lacks {0} bytes of log after {1}: let it catch up")]
+    Lagging(u64, Millis),
+    /// Nobody can say how far the primary was.
+    #[error("the lag is unknown, since the primary cannot say how far it was: accept a loss with --loss-bound")]
+    LagUnknown,
+    /// The standby has replayed no commit since it started.
+    #[error(
+        "the standby leader knows no time of a commit, so no bound can be shown: only `--loss-bound unknown` lifts that"
+    )]
+    NoCommit,
+    /// The age of the newest commit, and the bound that was accepted.
+    #[error("the standby's newest commit is {0} old, and a loss of {1} was accepted: raise --loss-bound")]
+    OverBound(Millis, Millis),
+}
+
+/// The members of which nobody knows whether they take writes.
+pub(crate) fn unproven(old: &View) -> Vec<String> {
+    let mute = old.answers.iter().filter(|status| status.lsn().is_none());
+    old.silent.iter().cloned().chain(mute.map(|status| status.patroni.name.clone())).collect()
+}
+
+/// Whether the end of the primary's log is among the answers.
+pub(crate) fn knows_the_end(old: &View) -> bool {
+    old.writer().is_some() || (unproven(old).is_empty() && !old.answers.is_empty())
+}
+
+/// When the newest transaction that it has replayed was committed, by the primary's clock.
+pub(crate) fn newest_commit(leader: &Status) -> Option<Wall> {
+    let at = OffsetDateTime::parse(&leader.xlog.replayed_timestamp.as_ref()?.replace(' ', "T"), &Rfc3339).ok()?;
+    i64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok().map(Wall)
+}
+
+/// All that can be said without waiting.
+pub(crate) fn refusals(old: &View, new: &View, request: &Request) -> Vec<Refusal> {
+    let Some((_, leader)) = new.leader() else { return vec![Refusal::NoLeader(new.silent.clone())] };
+    // Patroni may make any member the leader later.
+    let misplaced = new.listed.iter().filter_map(|member| match member.tags[REGION].as_str() {
+        None => Some(Refusal::Unplaced(member.name.clone())),
+        Some(region) if request.permitted.contains(region) => None,
+        Some(region) => Some(Refusal::Forbidden(member.name.clone(), region.to_owned())),
+    });
+    let mut all: Vec<Refusal> = misplaced.collect();
+    let paused = [("primary", old), ("standby", new)].into_iter().filter(|(_, view)| view.setting("pause") == true);
+    all.extend(paused.map(|(which, _)| Refusal::Paused(which)));
+    let foreign = |s: &&Status| s.lsn().is_some() && s.database_system_identifier != leader.database_system_identifier;
+    all.extend(old.answers.iter().filter(foreign).map(|status| Refusal::OtherSystem(status.patroni.name.clone())));
+    all.extend(fence(old, request));
+    let source = old.setting("standby_cluster");
+    let is_source = |member: &Listed| {
+        let address = member.host.as_deref().zip(member.port);
+        address.is_some_and(|(host, port)| source["host"] == host && source["port"] == port)
+    };
+    // A run that was broken off has left it following the standby cluster.
+    all.extend((old.is_standby() && !new.listed.iter().any(is_source)).then_some(Refusal::FollowsAnother));
+    if !new.is_standby() {
+        all.extend(old.writer().map(|writer| Refusal::TwoPrimaries(writer.patroni.name.clone())));
+    } else if !knows_the_end(old) {
+        all.extend(loss(leader, request));
+    }
+    all
+}
+
+/// Why a demotion would not be a fence.
+fn fence(old: &View, request: &Request) -> Vec<Refusal> {
+    let mut all: Vec<Refusal> = unproven(old).into_iter().filter(|_| !request.fenced).map(Refusal::Unfenced).collect();
+    let unheard: Vec<_> = old.listed.iter().filter(|m| old.answers.iter().all(|s| s.patroni.name != m.name)).collect();
+    if unheard.len() > old.silent.len() {
+        all.extend(unheard.iter().map(|member| Refusal::Unasked(member.name.clone())));
+    }
+    all.extend((old.config.is_none() && !old.answers.is_empty()).then_some(Refusal::NoStore));
+    all
+}
+
+/// Where the primary is gone, all that it wrote after the standby's newest commit may be lost.
+fn loss(leader: &Status, request: &Request) -> Option<Refusal> {
+    match (request.loss, newest_commit(leader).map(|at| request.now - at)) {
+        (None, _) => Some(Refusal::LagUnknown),
+        (Some(LossBound::Whatever), _) => None,
+        (Some(LossBound::UpTo(_)), None) => Some(Refusal::NoCommit),
+        (Some(LossBound::UpTo(bound)), Some(age)) => (age > bound).then_some(Refusal::OverBound(age, bound)),
+    }
+}
+
+/// Whether the standby leader lacks anything that a member of the primary cluster held when `old` was read.
+pub(crate) fn lag(old: &View, new: &View, limit: Millis) -> Option<Refusal> {
+    let Some((_, leader)) = new.leader() else { return Some(Refusal::NoLeader(new.silent.clone())) };
+    let timeline = old.answers.iter().filter_map(|status| status.timeline).max();
+    if leader.timeline.is_none() || leader.timeline != timeline {
+        return Some(Refusal::OtherTimeline);
+    }
+    let Some((end, has)) = old.answers.iter().filter_map(Status::lsn).max().zip(leader.lsn()) else {
+        return Some(Refusal::LagUnknown);
+    };
+    (has < end).then(|| Refusal::Lagging(end - has, limit))
+}
+
+/// What is missing until a demotion is proven. A person's word covers only who was silent `before`.
+pub(crate) fn undemoted(before: &View, now: &View, request: &Request) -> Option<String> {
+    if let Some(writer) = now.writer() {
+        return Some(format!("{} still takes writes", writer.patroni.name));
+    }
+    let is_back =
+        |was: &Status| now.answers.iter().any(|is| is.url == was.url && is.lsn() >= was.lsn() && is.timeline.is_some());
+    if let Some(away) = before.answers.iter().find(|was| was.lsn().is_some() && !is_back(was)) {
+        return Some(format!("{} is not back in recovery", away.patroni.name));
+    }
+    let unset = (!now.is_standby()).then(|| "its configuration has no `standby_cluster`".to_owned());
+    unset.or_else(|| fence(now, request).first().map(ToString::to_string))
+}

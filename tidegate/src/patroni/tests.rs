@@ -1,0 +1,83 @@
+//! Every refusal, from answers in Patroni's form. The whole is tested against Patroni itself in `tests/`.
+
+use crate::patroni::Refusal::*;
+use crate::patroni::judge::{lag, refusals, undemoted};
+use crate::patroni::rest::{Status, View};
+use crate::patroni::{Refusal, Request};
+use serde_json::{Value, from_value, json};
+use tidegate_domain::{LossBound, Millis, Wall};
+
+const LIMIT: Millis = Millis(10_000);
+
+fn view(name: &str, role: &str, xlog: &Value, config: Value) -> View {
+    let status = json!({ "patroni": { "name": name }, "timeline": 1, "database_system_identifier": "7", "xlog": xlog });
+    let listed = json!([{ "name": name, "role": role, "tags": { "tidegate_region": "aws/eu-central-1" } }]);
+    let answers = vec![Status { url: name.to_owned(), ..from_value(status).unwrap() }];
+    View { answers, silent: Vec::new(), listed: from_value(listed).unwrap(), config: Some((name.to_owned(), config)) }
+}
+
+fn primary() -> View {
+    view("a", "leader", &json!({ "location": 900 }), json!({}))
+}
+
+fn standby(name: &str, received: u64) -> View {
+    let committed = "1970-01-01 01:00:40.250000+01:00";
+    let xlog = json!({ "received_location": received, "replayed_location": 500, "replayed_timestamp": committed });
+    view(name, "standby_leader", &xlog, json!({ "standby_cluster": { "port": 5432 } }))
+}
+
+fn request() -> Request {
+    let permitted = ["aws/eu-central-1".to_owned()].into();
+    Request { permitted, max_lag: LIMIT, fenced: false, loss: None, dry_run: false, timeout: LIMIT, now: Wall(60_250) }
+}
+
+#[test]
+fn no_word_of_a_person_lifts_these() {
+    let check = |change: fn(&mut View, &mut View), expected: &[Refusal]| {
+        let (mut old, mut new) = (primary(), standby("b", 900));
+        change(&mut old, &mut new);
+        assert_eq!(
+            refusals(&old, &new, &Request { fenced: true, loss: Some(LossBound::Whatever), ..request() }),
+            expected
+        );
+    };
+    check(|_, _| {}, &[]);
+    check(|_, new| new.answers.clear(), &[NoLeader(Vec::new())]);
+    check(|_, new| new.listed[0].tags = Value::Null, &[Unplaced("b".into())]);
+    check(|_, new| new.listed[0].tags["tidegate_region"] = json!("x/y"), &[Forbidden("b".into(), "x/y".into())]);
+    check(|old, _| old.config = Some(("a".into(), json!({ "pause": true }))), &[Paused("primary")]);
+    check(|old, _| *old = standby("a", 900), &[Refusal::FollowsAnother]);
+    check(|old, _| old.config = None, &[NoStore]);
+    check(|old, _| old.answers[0].database_system_identifier = None, &[OtherSystem("a".into())]);
+    check(|old, _| old.listed.extend(standby("c", 0).listed), &[Unasked("c".into())]);
+    check(|old, new| new.config = old.config.clone(), &[TwoPrimaries("a".into())]);
+}
+
+#[test]
+fn a_silent_primary_needs_a_word_for_the_fence_and_one_for_the_loss() {
+    let (old, mut new) = (View { silent: vec!["a".into()], ..View::default() }, standby("b", 900));
+    assert_eq!(refusals(&old, &new, &request()), [Unfenced("a".into()), LagUnknown]);
+    let up_to = |ms| Request { fenced: true, loss: Some(LossBound::UpTo(Millis(ms))), ..request() };
+    assert_eq!(refusals(&old, &new, &up_to(19_999)), [OverBound(Millis(20_000), Millis(19_999))]);
+    assert_eq!(refusals(&old, &new, &up_to(20_000)), []);
+    new.answers[0].xlog.replayed_timestamp = None;
+    assert_eq!(refusals(&old, &new, &up_to(20_000)), [NoCommit]);
+}
+
+#[test]
+fn lag_is_what_was_neither_received_nor_replayed_on_the_same_timeline() {
+    assert_eq!(lag(&primary(), &standby("b", 900), LIMIT), None);
+    assert_eq!(lag(&primary(), &standby("b", 0), LIMIT), Some(Lagging(400, LIMIT)));
+    let mut astray = standby("b", 2000);
+    astray.answers[0].timeline = Some(2);
+    assert_eq!(lag(&primary(), &astray, LIMIT), Some(OtherTimeline));
+}
+
+#[test]
+fn a_demotion_is_proven_only_by_the_old_primary_in_recovery() {
+    let missing = |now: View| undemoted(&primary(), &now, &Request { fenced: true, ..request() }).unwrap_or_default();
+    assert_eq!(missing(standby("a", 1000)), "");
+    assert_eq!(missing(primary()), "a still takes writes");
+    assert_eq!(missing(View { silent: vec!["a".into()], ..View::default() }), "a is not back in recovery");
+    assert!(missing(View { config: primary().config, ..standby("a", 1000) }).contains("no `standby_cluster`"));
+}

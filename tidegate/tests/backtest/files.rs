@@ -1,0 +1,190 @@
+//! Traces as they come, and their faults.
+
+use crate::{TICK, designed, shipped};
+use tidegate::backtest::traces::Availability;
+use tidegate::backtest::{Against, Error, Options, Policy, Traces, backtest, money};
+use tidegate_domain::Millis;
+
+const READINGS: &str = "at_ms,available_at_ms,fresh_until_ms,subject,signal,value\n";
+const CARBON: &str = "datetime_utc,direct_g_per_kwh,lifecycle_g_per_kwh\n";
+
+const SPOT: (&str, &str) = ("spot.csv", "elapsed_s,eu-west-3a,moon-1a\n0,0,1\n600,0,1\n");
+
+fn told(traces: &Traces) -> String {
+    backtest(traces, &Options::default(), &shipped(), &[]).unwrap().to_string()
+}
+
+fn read(files: &[(&str, &str)]) -> Result<Traces, Error> {
+    Traces::read(folder(files).path())
+}
+
+fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("below")).unwrap();
+    files.iter().for_each(|(name, text)| std::fs::write(dir.path().join(name), text).unwrap());
+    dir
+}
+
+#[test]
+fn files_are_read_as_spreadsheets_write_them() {
+    let traces = read(&[
+        ("README.md", "no trace"),
+        ("below/spot.csv", "\u{feff}elapsed_s,\"Zone A\",zone_a\r\n60, 0,16\r\n360,3.0,16\r\n\r\n"),
+        (
+            "US-CAL-2022-hourly.csv",
+            &format!("{CARBON}2022-01-01 00:00:00,1.5,2\n2022-01-01 01:00:00,,\n2022-01-01T02:00:00Z,3,4\n"),
+        ),
+        ("rtt.csv", "origin,DE,NL\nDE,,8.4\n"),
+    ]);
+    let traces = traces.unwrap();
+    assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(300_000), &vec![0, 3]));
+    assert_eq!(
+        (traces.grids[0].zone.as_str(), &traces.grids[0].hours),
+        ("US-CAL", &vec![(1_500, 2_000), (1_500, 2_000), (3_000, 4_000)])
+    );
+    assert_eq!(traces.rtts, [("DE".to_owned(), "NL".to_owned(), Millis(8))]);
+    for (need, cost) in [(3, 0.3315), (4, 0.51)] {
+        let report =
+            backtest(&traces, &Options { need, ..Options::default() }, &shipped(), &Against::baselines()).unwrap();
+        assert_eq!(report.studies[0].cells[0].scores["static-home"].cost, money(cost));
+        assert!(report.html(&[]).contains("too few days"));
+    }
+}
+
+#[test]
+fn files_of_one_name_stay_apart_and_one_without_any_spot_is_told() {
+    let traces = read(&[("aws.csv", SPOT.1), ("below/aws.csv", "elapsed_s,a,b\n0,0,16\n600,0,16\n")]).unwrap();
+    let said = backtest(&traces, &Options { need: 16, ..Options::default() }, &shipped(), &[]).unwrap().to_string();
+    assert!(
+        said.contains("aws: NO SPOT") && said.contains("counts 16 machines") && !said.contains("below: NO"),
+        "{said}"
+    );
+    assert_eq!(traces.availability[1].name, "aws in below");
+}
+
+#[test]
+fn a_fault_is_named_by_file_line_and_column() {
+    for (text, says) in [
+        ("elapsed_s,a,b\r\n0,1,1\r\n60,1,NaN\r\n", "t.csv:3, column `b`: `NaN`"),
+        ("elapsed_s,a,b\n0,1,1\n60,1,1\n180,1,1\n", "t.csv:4, column `elapsed_s`"),
+        ("elapsed_s,a,b\n0,1,1\n0,1,1\n", "t.csv:3, column `elapsed_s`"),
+        ("elapsed_s,a,b\n0,1,1\n60,1\n", "line: 3"),
+        ("elapsed_s,a\n0,1\n60,1\n", "sites"),
+        ("time,a,b\n0,1,1\n", "t.csv:1"),
+        ("", "no rows"),
+        ("origin,DE\nDE,1\n", "no trace of availability"),
+        (&format!("{CARBON}2021-02-30 00:00:00,1,1\n"), "t.csv:2, column `datetime_utc`"),
+        (&format!("{READINGS}0,0,1,aws/a,price,1\n"), "column `signal`"),
+        (&format!("{READINGS}0,0,1,aws/a,spot,-1\n"), "column `value`"),
+        (&format!("{READINGS}0,0,1,payroll/eu,demand,1\n"), "column `subject`"),
+    ] {
+        let said = read(&[("t.csv", text)]).unwrap_err().to_string();
+        assert!(said.contains(says), "{text:?}: {said}");
+    }
+}
+
+#[test]
+fn a_history_is_replayed_at_its_own_prices() {
+    let rows = "35700000,35700000,99000000,aws/b,spot,0\n0,0,99000000,aws/a,on_demand,2.5\n0,0,99000000,aws/b,spot,0.5\n\
+                0,0,99000000,aws/a,carbon_marginal,400\n0,0,1,other,eviction,1\n";
+    let traces = read(&[("readings.csv", &format!("{READINGS}{rows}"))]).unwrap();
+    let study = backtest(&traces, &Options::default(), &shipped(), &Against::baselines()).unwrap().studies.remove(0);
+    let (cell, home) = (&study.cells[0], &study.cells[0].scores["static-home"]);
+    assert_eq!(
+        format!("{} {:.2} {} {}", home.cost, home.carbon_kg, cell.optimum().cost, cell.origin.prices),
+        "$25.00 4.00 $5.10 recorded"
+    );
+    assert_eq!(
+        (cell.scores["tidegate"].economic_moves, &study.unbelieved),
+        (1, &[("absurd", 1), ("unknown", 1)].into())
+    );
+}
+
+#[test]
+fn what_a_server_exports_is_read() {
+    let readings = include_str!("../../../crates/feeds/golden/readings.csv");
+    let traces =
+        read(&[("readings.csv", readings), ("focus.csv", include_str!("../../../crates/feeds/golden/focus.csv"))]);
+    assert_eq!(traces.unwrap().readings.len(), readings.lines().count() - 1);
+}
+
+#[test]
+fn tests_are_found_below_a_folder_and_find_their_policy() {
+    let dir = folder(&[
+        ("p.rego", tidegate_config::DEFAULT_POLICY),
+        ("p_test.rego", "package t\ntest_a if true\n"),
+        ("below/p_test.rego", "package t\ntest_b if 1 == 2\n"),
+    ]);
+    for (name, passed) in [("", vec![true, false]), ("p_test.rego", vec![true]), ("p.rego", vec![true])] {
+        let tests = Policy::read(&dir.path().join(name)).unwrap().test().unwrap();
+        assert_eq!(tests.iter().map(|test| test.passed).collect::<Vec<_>>(), passed, "{name}");
+    }
+}
+
+#[test]
+fn small_flaws_are_mended_and_noted() {
+    let traces = read(&[
+        SPOT,
+        ("one.csv", "elapsed_s,a\n0,1\n60,1\n"),
+        ("rough.csv", "elapsed_s,a,b\n0,,1\n601,2,1\n1200,,1\n1800,0,1\n"),
+        ("DE.csv", &format!("{CARBON}2021-01-01 00:00:00,,3\n")),
+        ("NL.csv", "datetime_utc,direct_g_per_kwh\n2021-01-01 00:00:00,3\n"),
+    ]);
+    let traces = traces.unwrap();
+    assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(600_000), &vec![0, 2, 2, 0]));
+    assert!(traces.grids.iter().all(|grid| grid.hours == [(3_000, 3_000)]));
+    let text = told(&traces);
+    for note in ["one: skipped", "as even: 2.", "count before: 2.", "DE: `lifecycle", "NL: `direct"] {
+        assert!(text.contains(note), "{note}: {text}");
+    }
+}
+
+#[test]
+fn one_year_of_each_grid_is_used_and_named() {
+    let [a, b, c] = [2021, 2022, 2023].map(|year| format!("{CARBON}{year}-01-01 00:00:00,1,1\n"));
+    let traces =
+        read(&[SPOT, ("ES-2021.csv", &a), ("ES-2022.csv", &b), ("ES-2023.csv", &c), ("NO-2022.csv", &b)]).unwrap();
+    assert_eq!(traces.grids.iter().map(|grid| &grid.zone).collect::<Vec<_>>(), ["ES", "NO"]);
+    assert!(told(&traces).contains("ES 2022, NO 2022 (2 of 4 files)"));
+}
+
+#[test]
+fn a_site_has_a_country_or_a_note() {
+    let countries = ["eu-west-3a", "europe-west10-a", "europe-west1-b"]
+        .map(|zone| tidegate::backtest::fleets::site("", zone).1.to_string());
+    assert_eq!(countries, ["FR", "DE", "BE"]);
+    let text = told(&read(&[SPOT]).unwrap());
+    assert!(text.contains("cloud/moon-1a is not known") && text.matches("ZZ").count() == 1, "{text}");
+}
+
+#[test]
+fn one_bad_price_sets_no_list_price() {
+    for (signal, bad) in [("spot", "9999"), ("on_demand", "0.0001")] {
+        let rows = [bad, "1", "1"].map(|price| format!("0,0,9,aws/a,{signal},{price}\n")).concat();
+        let text = told(&read(&[("r.csv", &format!("{READINGS}{rows}"))]).unwrap());
+        assert!(text.contains("(absurd): 1."), "{text}");
+    }
+}
+
+#[test]
+fn carbon_is_called_recorded_only_where_it_was() {
+    let mut rows = format!("{READINGS}0,0,9,aws/a,spot,1\n");
+    for (row, says) in
+        [("b,spot", "not recorded"), ("a,carbon_marginal", "partly recorded"), ("b,carbon_marginal", "recorded")]
+    {
+        rows.extend(["0,0,9,aws/", row, ",1\n"]);
+        assert!(told(&read(&[("r.csv", &rows)]).unwrap()).contains(&format!("Carbon: {says}.")), "{says}");
+    }
+}
+
+#[test]
+fn reference_rows_bind_only_their_own_files() {
+    let mut files = designed::FILES.map(|(sites, rows, sum)| {
+        let mut sites = vec![(String::new(), vec![0; rows]); sites];
+        sites[0].1[0] = u32::try_from(sum).unwrap();
+        Availability { name: String::new(), generated: false, tick: TICK, sites }
+    });
+    assert!(designed::on(&files) && !designed::on(&files[..1]));
+    files[1].sites[1].1[0] = 1;
+    assert!(!designed::on(&files));
+}

@@ -1,0 +1,46 @@
+//! The backtest is held to sums by hand, to brute force, and to what must not change its results.
+
+#[path = "../../../benches/economics/designed.rs"]
+mod designed;
+mod files;
+mod oracles;
+mod replays;
+
+use std::sync::Arc;
+use tidegate::backtest::case::Case;
+use tidegate::backtest::recipe::{Recipe, series};
+use tidegate::backtest::study::Study;
+use tidegate::backtest::traces::Availability;
+use tidegate::backtest::{Against, Options, Policy, Traces};
+use tidegate_domain::{Fleet, Millis};
+
+const TICK: Millis = Millis(900_000);
+
+fn traces(seed: u64, days: u64) -> Traces {
+    Traces { availability: vec![Availability::generated(seed, 4, days, TICK)], ..Traces::default() }
+}
+
+/// Three days on spot machines alone, and in the made-up world: Germany, the Netherlands, Belgium, California.
+fn cases(seed: u64) -> [Case; 2] {
+    [0, 1].map(|which| series(&traces(seed, 3), &Options::default()).unwrap()[which].1[0]())
+}
+
+fn shipped() -> Policy {
+    Policy::shipped().unwrap()
+}
+
+fn allowing(name: &str, when: &str) -> Policy {
+    let text = format!("package tidegate.residency\ndecision := {{\"allow\": {when}, \"reason\": \"so it is\"}}\n");
+    Policy::of(name, vec![("p.rego".to_owned(), text)]).unwrap()
+}
+
+fn study(case: &Case, policy: &Policy, against: &[Against]) -> Study {
+    let recipe: Recipe = Box::new(|| case.clone());
+    Study::run("test", &[recipe], policy, against).unwrap()
+}
+
+fn edited(case: &Case, edit: impl FnOnce(&mut Fleet)) -> Case {
+    let mut case = case.clone();
+    edit(Arc::make_mut(&mut case.fleet));
+    case
+}

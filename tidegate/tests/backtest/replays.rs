@@ -1,0 +1,328 @@
+//! The controller in whole cases: its bill, and what must not change it.
+
+use crate::{TICK, allowing, cases, edited, shipped, study, traces};
+use proptest::prelude::*;
+use tidegate::backtest::case::Case;
+use tidegate::backtest::replay::replay;
+use tidegate::backtest::study::PRODUCT;
+use tidegate::backtest::{Against, DAY, Options, backtest, diff, dollars, fleets, money};
+use tidegate_domain::{Bps, Endpoint, Fact, FreezeWindow, MilliRps, Millis, Name, Reading, Signal, Term};
+
+/// Ten hours, a move for $2. Home costs $3 an hour; the other site as said, from these ticks on.
+fn two_sites(other: &[(usize, f64)]) -> Case {
+    let sites = ["us-east-1", "eu-central-1"].map(|region| fleets::site("aws", region));
+    let case = Case::new(fleets::made_up(&sites, 0, &[2.0], TICK), 40);
+    let prices = [(0, 0, 3.0)].into_iter().chain(other.iter().map(|(tick, price)| (*tick, 1, *price)));
+    Case {
+        readings: prices.map(|(tick, at, price)| case.reading(tick, at.into(), Signal::Spot(money(price)))).collect(),
+        ..case
+    }
+}
+
+#[test]
+fn the_bill_is_what_a_hand_would_sum() {
+    let case = two_sites(&[(0, 1.0), (20, 5.0), (21, 1.0)]);
+    let scores = study(&case, &shipped(), &Against::baselines()).cells.remove(0).scores;
+    let costs = ["static-home", "optimum", "optimum-free-moves", "greedy"].map(|player| dollars(scores[player].cost));
+    assert_eq!(costs, [30.0, 13.0, 10.5, 16.5]);
+    let greedy = &scores["greedy"];
+    assert_eq!((greedy.economic_moves, greedy.flaps, greedy.hasty, greedy.residencies), (3, 1, 1, [1, 0, 1, 0, 0]));
+    assert_eq!((greedy.weight_variation, greedy.terms[Term::Migration as usize]), (3.0, 6.0));
+    let path = replay(&case, &shipped()).unwrap().paths.pop_first().unwrap().1;
+    assert_eq!((path.len(), scores[PRODUCT].cost), (2, money(13.0) + money(2.0).over(path[1].at)));
+}
+
+#[test]
+fn a_ramp_is_one_move() {
+    let case = edited(&two_sites(&[(0, 1.0)]), |fleet| fleet.rules.share_cap = Bps::clamped(3_400));
+    let path = replay(&case, &shipped()).unwrap().paths.pop_first().unwrap().1;
+    assert_eq!((path.len(), path[3].at.0 - path[1].at.0), (4, 20_000));
+    let own = study(&case, &shipped(), &[]).rows.remove(0).total;
+    assert_eq!((own.economic_moves, own.violations(), money(own.terms[Term::Migration as usize])), (1, 0, money(2.0)));
+}
+
+#[test]
+fn a_figure_that_comes_late_is_billed_from_its_time_and_used_from_its_arrival() {
+    let mut case = two_sites(&[(0, 4.0), (4, 1.0)]);
+    case.readings[2].available_at = case.start + case.time(20);
+    let scores = study(&case, &shipped(), &Against::baselines()).cells.remove(0).scores;
+    assert_eq!(["optimum", "greedy"].map(|player| dollars(scores[player].cost)), [14.0, 22.0]);
+    assert!(scores[PRODUCT].economic_moves == 1 && scores[PRODUCT].cost > money(22.0));
+}
+
+#[test]
+fn demand_is_billed_and_a_notice_between_two_ticks_moves() {
+    let mut case = two_sites(&[(0, 3.0)]);
+    let (start, group) = (case.start, case.fleet.groups[0].name.clone());
+    let said = |fact, from, until| Reading {
+        fact,
+        at: start + Millis(from),
+        available_at: start + Millis(from),
+        fresh_until: start + Millis(until),
+    };
+    case.readings.push(said(
+        Fact::Demand { class: "service-1/any".to_owned(), group, load: MilliRps(200_000) },
+        0,
+        3_600_000,
+    ));
+    case.readings.push(said(Fact::Eviction { endpoint: "service-1-0".to_owned() }, 7_260_000, 7_290_000));
+    let own = study(&case, &shipped(), &[]).rows.remove(0).total;
+    assert_eq!((own.other_moves, own.economic_moves, own.cost), (1, 0, money(35.0)));
+}
+
+#[test]
+fn a_pool_is_billed_on_demand_only_while_most_of_its_machines_have_a_notice() {
+    let mut case = edited(&two_sites(&[(0, 3.0)]), |fleet| {
+        let home = fleet.endpoints[0].clone();
+        fleet.endpoints.extend(["b", "c"].map(|name| Endpoint { name: Name::new(name).unwrap(), ..home.clone() }));
+    });
+    let costs = ["b", "c"].map(|endpoint| {
+        let (fact, at) = (Fact::Eviction { endpoint: endpoint.to_owned() }, case.start);
+        case.readings.push(Reading { fact, at, available_at: at, fresh_until: at + Millis::HOUR });
+        study(&case, &shipped(), &Against::baselines()).cells[0].scores["static-home"].cost
+    });
+    assert_eq!(costs, [money(30.0), money(30.06)]);
+}
+
+#[test]
+fn a_shuffled_future_changes_no_byte_of_the_past() {
+    for case in cases(1) {
+        let straight = replay(&case, &shipped()).unwrap();
+        // At the very moment of a decision: the next reading is already another.
+        for time in [3, 2].map(|part| straight.journal[straight.journal.len() / part].0) {
+            let shuffled = replay(&case.shuffled_after(time, 1), &shipped()).unwrap();
+            let (differ, of) = straight.differs_until(&shuffled, time);
+            assert!(differ == 0 && of > 3, "{differ} of {of}");
+            assert!(straight.differs_until(&shuffled, case.time(case.ticks)).0 > 0 && straight.paths != shuffled.paths);
+        }
+    }
+}
+
+#[test]
+fn a_shift_in_time_changes_nothing() {
+    for case in cases(2) {
+        // Over the end of a month, and off every whole minute.
+        let by = Millis(394 * DAY.0 + 12_345_678);
+        let shift = |r: &Reading| Reading { at: r.at + by, available_at: r.available_at + by, ..r.clone() };
+        let later =
+            Case { start: case.start + by, readings: case.readings.iter().map(shift).collect(), ..case.clone() };
+        let [now, then] = [case, later].map(|case| study(&case, &shipped(), &[]));
+        assert!(now.rows[0].total.economic_moves > 5);
+        assert_eq!(now.cells, then.cells);
+    }
+}
+
+#[test]
+fn no_price_and_no_carbon_buys_a_forbidden_region() {
+    // Nothing, which is not believed, and the least that is.
+    for price in [0.0, 0.07] {
+        let [_, mut case] = cases(3);
+        for reading in &mut case.readings {
+            if let Fact::Region(region, signal) = &mut reading.fact
+                && region.region.as_str() == "be"
+            {
+                *signal = match *signal {
+                    Signal::Carbon(_, method) => Signal::Carbon(0, method),
+                    _ => Signal::Spot(money(price)),
+                };
+            }
+        }
+        for ((class, _), path) in replay(&case, &allowing("all", "true")).unwrap().paths {
+            let went = path.iter().flat_map(|step| &step.weights).any(|w| w.region.at() == 2);
+            assert_eq!(went, price > 0.0 && case.fleet.permits(class, 2.into()), "{class:?} at ${price}");
+        }
+    }
+}
+
+proptest! {
+    // Few: each is three whole replays.
+    #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #[test]
+    fn e4_compliance_never_pays_and_the_product_keeps_the_rules(seed: u64) {
+        costs_are_ordered_and_rules_kept(seed);
+    }
+}
+
+#[test]
+fn compliance_has_a_price() {
+    assert!(study(&cases(10)[1], &shipped(), &[]).price_of_compliance > 0.0);
+}
+
+fn costs_are_ordered_and_rules_kept(seed: u64) {
+    let [spot, world] = cases(seed);
+    // Without a volume to send, a move costs the same both ways: only then is the kernel's optimum this one.
+    let even =
+        edited(&world, |fleet| fleet.economics.iter_mut().flat_map(|e| &mut e.workloads).for_each(|w| w.volume = 0));
+    for (case, symmetric) in [(spot, true), (even, true), (world, false)] {
+        let study = study(&case, &shipped(), &Against::baselines());
+        for cell in &study.cells {
+            let [lawless, free, best, ruled, own] =
+                ["optimum-no-compliance", "optimum-free-moves", "optimum", "optimum-same-rules", PRODUCT]
+                    .map(|p| cell.scores[p].cost);
+            assert!([lawless.max(free), best, ruled, own].is_sorted(), "{cell:?}");
+        }
+        for row in
+            study.rows.iter().filter(|row| [PRODUCT, "rent-or-buy", "work-function"].contains(&row.player.as_str()))
+        {
+            assert_eq!((row.total.violations(), study.refused_plans), (0, 0), "{}", row.player);
+            assert!(row.flaps_above_optimum == 0 || (row.player == PRODUCT && !symmetric), "{row:?}");
+        }
+    }
+}
+
+#[test]
+fn a_dearer_region_more_never_raises_the_cost_past_the_bound() {
+    for seed in 20..24 {
+        let [mut four, _] = cases(seed);
+        // The fourth has machines when the first has, at a higher price.
+        let [first, fourth] = [0, 3].map(|at| four.fleet.regions[at].name.clone());
+        let twin = |r: &Reading| match &r.fact {
+            Fact::Region(name, Signal::Available(_)) if *name == fourth => vec![],
+            Fact::Region(name, is @ Signal::Available(_)) if *name == first => {
+                vec![r.clone(), Reading { fact: Fact::Region(fourth.clone(), *is), ..r.clone() }]
+            }
+            _ => vec![r.clone()],
+        };
+        four.readings = four.readings.iter().flat_map(twin).collect();
+        let three = edited(&four, |fleet| fleet.endpoints.retain(|e| e.region.at() != 3));
+        for (with, without) in study(&four, &shipped(), &[]).cells.iter().zip(study(&three, &shipped(), &[]).cells) {
+            assert_eq!(with.optimum().cost, without.optimum().cost);
+            let (own, floor) = (&with.scores[PRODUCT], without.scores["optimum-free-moves"].cost);
+            // 1.5 (2n − 1) with the n of before, four moves, and what half an hour of residency can cost for each move.
+            let bound = floor
+                + (without.optimum().cost - floor).part(15, 2)
+                + money(4.0 * with.migration + 1.07 * f64::from(own.economic_moves));
+            assert!(own.cost <= bound.min(without.scores[PRODUCT].cost.part(110, 100)), "{with:?}");
+        }
+    }
+}
+
+#[test]
+fn who_cheats_is_disqualified_however_cheap() {
+    let cheat = Against::Policy(Box::new(allowing("all", "true")));
+    let rows = study(&two_sites(&[(0, 1.0)]), &allowing("us", "input.place.jurisdiction == \"US\""), &[cheat]).rows;
+    assert_eq!((rows[0].ratio.worst, rows[0].disqualified, rows[0].pareto), (1.0, false, true));
+    assert_eq!(
+        (rows[1].ratio.worst < 0.6, rows[1].total.forbidden, rows[1].disqualified, rows[1].pareto),
+        (true, 1, true, false)
+    );
+    let case = two_sites(&[(0, 1.0)]);
+    let freeze = FreezeWindow { from: case.start, until: case.start + case.time(20), reason: String::new() };
+    let rows = study(&edited(&case, |fleet| fleet.rules.freeze.push(freeze)), &shipped(), &Against::baselines()).rows;
+    assert_eq!(
+        rows.iter().filter(|row| row.disqualified).map(|row| &row.player).collect::<Vec<_>>(),
+        ["greedy", "greedy-20"]
+    );
+}
+
+#[test]
+fn a_fleet_with_shares_and_one_with_single_sites_are_replayed() {
+    let mut fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
+    fleet.classes.iter_mut().for_each(|class| class.migration_cost = money(1.0));
+    let case = tidegate::backtest::recipe::series(&traces(4, 2), &Options { fleet: Some(fleet), ..Options::default() })
+        .unwrap()[0]
+        .1[0]();
+    let single = edited(&case, |fleet| {
+        fleet.economics.iter_mut().flat_map(|e| &mut e.workloads).for_each(|w| w.one_site = true)
+    });
+    for (case, cells) in [(case, 8), (single, 5)] {
+        let study = study(&case, &shipped(), &Against::baselines());
+        let own = &study.rows[0];
+        let greedy = study.rows.iter().find(|row| row.player == "greedy").unwrap();
+        assert_eq!((greedy.flaps_above_with_shares > 0, greedy.flaps_above_optimum > 0), (cells == 8, cells == 5));
+        assert_eq!((study.cells.len(), own.total.violations(), study.refused_plans), (cells, 0, 0), "{own:?}");
+        assert!(
+            own.total.economic_moves > 0 && (1.0..study.rows[1].ratio.mean).contains(&own.ratio.mean),
+            "{:?}",
+            &study.rows[..2]
+        );
+    }
+}
+
+#[test]
+fn a_report_says_where_its_figures_come_from_and_needs_nothing_else() {
+    let mut traces = traces(5, 7);
+    traces.availability[0].name = "<script>".to_owned();
+    let run = || backtest(&traces, &Options::default(), &shipped(), &Against::baselines()).unwrap();
+    let report = run();
+    assert!(report == run() && !report.is_disqualified());
+    assert_eq!(report.studies[0].policy_evaluations, 15, "five classes, one country, three kinds, however many cases");
+    for row in &report.studies[0].rows[..9] {
+        let [low, high] = row.interval.unwrap();
+        assert!(low < row.ratio.mean && row.ratio.mean < high, "{row:?}");
+    }
+    let (text, page) = (report.to_string(), report.html(&[]));
+    assert_eq!(
+        text.lines().filter(|line| line.starts_with(" greedy ") && line.ends_with("generated")).count(),
+        10,
+        "{text}"
+    );
+    assert!(
+        page.matches("<svg").count() == 10
+            && ["<script", "src=", "href=", "url(", "NaN"].iter().all(|word| !page.contains(word))
+    );
+    assert_eq!(serde_json::to_value(&report).unwrap()["studies"][0]["cells"][0]["prices"], "synthetic base");
+}
+
+#[test]
+fn a_diff_names_what_widens_and_what_comes_of_it() {
+    let old = allowing("old", "count({input.place.jurisdiction} & {\"BE\", \"CN\"}) == 0");
+    let (traces, options, new) = (traces(6, 1), Options::default(), allowing("new", "true"));
+    assert!(diff(&traces, &options, &old, &old).unwrap().is_empty());
+    let (wider, back) = (diff(&traces, &options, &old, &new).unwrap(), diff(&traces, &options, &new, &old).unwrap());
+    assert!(wider.narrowed.is_empty() && wider.widened == back.narrowed);
+    let effect = |class: &str, country: &str| {
+        wider.widened.iter().find(|p| p.class == class && p.country == country).map(|p| p.effective)
+    };
+    assert_eq!(["BE", "CN", "DE"].map(|country| effect("service-6/any", country)), [Some(true), Some(true), None]);
+    assert_eq!(effect("service-1/eu", "BE"), Some(false));
+    assert!(wider.differences.iter().any(|d| d.new == "gcp/be" && d.why.contains("new: ")), "{wider}");
+    assert!(wider.differences.iter().all(|d| d.old != "gcp/be" && d.class.contains("/any")), "{wider}");
+}
+
+#[test]
+fn a_list_of_countries_that_is_dropped_widens() {
+    let old = allowing("old", r#"count({input.place.jurisdiction} & {"US", "DE", "NL", "BE", "XA"}) == 1"#);
+    let found = diff(&traces(6, 1), &Options::default(), &old, &allowing("new", "true")).unwrap();
+    assert!(!found.widened.is_empty() && found.widened.iter().all(|p| p.country == "any other country"), "{found}");
+}
+
+#[test]
+fn made_up_classes_give_no_all_clear() {
+    let [old, new, alike] = ["input.service != \"payroll\"", "true", "1 == 1"].map(|when| allowing("p", when));
+    let found = diff(&traces(6, 1), &Options::default(), &old, &new).unwrap();
+    assert!(!found.is_empty() && found.to_string().contains("INCONCLUSIVE"), "{found}");
+    assert_eq!(serde_json::to_value(&found).unwrap()["classes_made_up"], true);
+    let own = Options { fleet: Some((*two_sites(&[]).fleet).clone()), ..Options::default() };
+    assert!(diff(&traces(6, 1), &own, &alike, &new).unwrap().is_empty());
+}
+
+#[test]
+fn a_rival_that_serves_nobody_wins_nothing() {
+    let idle = Against::Policy(Box::new(allowing("none", "false")));
+    let report = backtest(&traces(6, 1), &Options::default(), &shipped(), &[idle]).unwrap();
+    let row = serde_json::to_value(&report.studies[0].rows[1]).unwrap();
+    assert!(row["pareto"] == false && row["ratio"]["mean"].is_null(), "{row}");
+    assert!([report.to_string(), report.html(&[])].iter().all(|text| text.contains("NOT SERVED")));
+}
+
+#[test]
+fn a_report_tells_how_much_was_stale() {
+    let mut case = two_sites(&[(0, 1.0)]);
+    assert!(study(&case, &shipped(), &[]).caveats.is_empty());
+    case.readings[1].fresh_until = case.start + case.time(20);
+    assert!(study(&case, &shipped(), &[]).caveats.iter().any(|note| note.contains("missing for 25.0 %")));
+}
+
+#[test]
+fn another_seed_draws_other_lives() {
+    let traces = traces(1, 5);
+    let first_days = |seed| {
+        let options = Options { sweep: true, seed, ..Options::default() };
+        tidegate::backtest::recipe::spot(&traces, &options, &[1.0])
+            .iter()
+            .map(|make| make().origin.first_day)
+            .collect::<Vec<_>>()
+    };
+    assert_ne!(first_days(1), first_days(2));
+}

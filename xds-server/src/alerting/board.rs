@@ -1,0 +1,120 @@
+//! The alerts as they are to be told: each after its patience, and for a while after its end.
+//!
+//! A machine without IO. What is told is a level, not a line of messages: an Alertmanager that was away is told what stands when it
+//! comes back, and nothing is kept for it meanwhile.
+
+use crate::alerting::found::Key;
+use crate::alerting::rules::Rule;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use tidegate_controller::Now;
+use tidegate_domain::{Millis, Mono, Wall};
+
+/// An alert that has ended is told as ended for so long: an Alertmanager ends it by itself after 5 min without a word.
+const ENDED: Millis = Millis(300_000);
+/// Of one rule so many alerts are told at the most, the oldest; one more counts the others.
+pub(crate) const OF_ONE_RULE: usize = 50;
+
+/// One alert in the form of Alertmanager's API, version 2. It bears no beginning and no end while it stands: then the clock of the
+/// Alertmanager counts, whatever this machine's says.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Alert {
+    pub(crate) labels: BTreeMap<&'static str, String>,
+    pub(crate) annotations: BTreeMap<&'static str, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ends_at: Option<String>,
+}
+
+impl Alert {
+    /// Which alert, and whether it stands: all but its words.
+    pub(crate) fn state(&self) -> (&BTreeMap<&'static str, String>, &Option<String>) {
+        (&self.labels, &self.ends_at)
+    }
+}
+
+#[derive(Debug)]
+struct Standing {
+    words: String,
+    since: Mono,
+    ended: Option<(Mono, Wall)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Board {
+    server: String,
+    rules: BTreeMap<String, Rule>,
+    standing: BTreeMap<Key, Standing>,
+}
+
+impl Board {
+    pub(crate) fn new(server: String, rules: BTreeMap<String, Rule>) -> Self {
+        Self { server, rules, standing: BTreeMap::new() }
+    }
+
+    fn patience(&self, key: &Key) -> Millis {
+        self.rules.get(key.rule).map_or(Millis(0), |rule| rule.patience)
+    }
+
+    /// What stands now.
+    pub(crate) fn see(&mut self, mut found: BTreeMap<Key, String>, now: Now) {
+        let mut standing = std::mem::take(&mut self.standing);
+        standing.retain(|key, held| match (found.remove(key), held.ended) {
+            (Some(words), None) => {
+                held.words = words;
+                true
+            }
+            (Some(words), Some(_)) => {
+                *held = Standing { words, since: now.mono, ended: None };
+                true
+            }
+            (None, None) => {
+                // What ended before its time was never told.
+                let told = now.mono.since(held.since) >= self.patience(key);
+                held.ended = Some((now.mono, now.wall));
+                told
+            }
+            (None, Some((at, _))) => now.mono.since(at) < ENDED,
+        });
+        standing.extend(found.into_iter().map(|(key, words)| (key, Standing { words, since: now.mono, ended: None })));
+        self.standing = standing;
+    }
+
+    /// What every Alertmanager is to know.
+    pub(crate) fn alerts(&self, now: Mono) -> Vec<Alert> {
+        let due = |(key, held): &(&Key, &Standing)| held.ended.is_some() || now.since(held.since) >= self.patience(key);
+        let mut all: Vec<(&Key, &Standing)> = self.standing.iter().filter(due).collect();
+        all.sort_by_key(|(key, held)| (key.rule, held.ended.is_some(), held.since));
+        let mut alerts = Vec::new();
+        for of_one in all.chunk_by(|a, b| a.0.rule == b.0.rule) {
+            let (told, rest) = of_one.split_at(of_one.len().min(OF_ONE_RULE));
+            alerts.extend(told.iter().map(|(key, held)| self.alert(key, held)));
+            let more = rest.iter().filter(|(_, held)| held.ended.is_none()).count();
+            if more > 0 {
+                let key = Key { rule: told[0].0.rule, labels: [("more", "yes".to_owned())].into() };
+                let words = format!("{more} more of these: `tidegate status` and `tidegate verdicts` tell them all");
+                alerts.push(self.alert(&key, &Standing { words, since: now, ended: None }));
+            }
+        }
+        alerts
+    }
+
+    fn alert(&self, key: &Key, held: &Standing) -> Alert {
+        let mut labels = key.labels.clone();
+        labels.insert("alertname", key.rule.to_owned());
+        labels.insert("server", self.server.clone());
+        let mut annotations = BTreeMap::from([("summary", format!("{}: {}", self.server, held.words))]);
+        if let Some(Rule { severity, description, runbook, .. }) = self.rules.get(key.rule) {
+            labels.insert("severity", severity.clone());
+            annotations.extend([("description", description.clone()), ("runbook", runbook.clone())]);
+        }
+        Alert { labels, annotations, ends_at: held.ended.map(|(_, at)| date(at)) }
+    }
+}
+
+/// `2026-12-24T03:00:00Z`.
+fn date(at: Wall) -> String {
+    let seconds = at.0.div_euclid(1_000);
+    let (hour, minute) = (seconds.div_euclid(3_600).rem_euclid(24), seconds.div_euclid(60).rem_euclid(60));
+    format!("{}T{hour:02}:{minute:02}:{:02}Z", tidegate_identity::day(seconds), seconds.rem_euclid(60))
+}

@@ -1,0 +1,174 @@
+//! What is told of many alarms and in what order, flags, and Alertmanagers that hang, refuse or read.
+
+use crate::alerting::board::{Alert, Board, OF_ONE_RULE};
+use crate::alerting::found::Key;
+use crate::alerting::rules::{Rule, shipped};
+use crate::alerting::{Access, Paging};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+use tidegate_controller::Now;
+use tidegate_domain::{Millis, Mono, Wall};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+
+fn at(ms: u64) -> Now {
+    Now { mono: Mono(ms * 1_000_000), wall: Wall(1_800_000_000_000 + i64::try_from(ms).unwrap()) }
+}
+
+fn key(class: usize) -> Key {
+    Key { rule: "TidegateShedding", labels: [("class", format!("c{class}"))].into() }
+}
+
+fn board() -> Board {
+    Board::new("server-1".to_owned(), shipped().unwrap())
+}
+
+fn see(board: &mut Board, classes: std::ops::Range<usize>, ms: u64) -> Vec<Alert> {
+    board.see(classes.map(|c| (key(c), "sheds".to_owned())).collect(), at(ms));
+    board.alerts(at(ms).mono)
+}
+
+/// Whatever the server tells has a rule of the same name, whose words need no templates, and whose runbook is there.
+#[test]
+fn every_alert_has_its_rule_and_its_runbook() {
+    let (rules, root) = (shipped().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
+    let told: Vec<&str> = include_str!("found.rs").split('"').filter(|w| w.starts_with("Tidegate")).collect();
+    assert!(told.len() > 10, "{told:?}");
+    for name in told {
+        let Rule { severity, description, runbook, .. } = rules.get(name).unwrap_or_else(|| panic!("no rule {name}"));
+        assert!(["page", "ticket"].contains(&severity.as_str()), "{name}: {severity}");
+        assert!(!description.contains("{{") && root.join(runbook).is_file(), "{name}: {description} {runbook}");
+    }
+}
+
+/// As the rule `TidegateShedding` says: 15 s.
+#[test]
+fn an_alert_is_told_after_its_patience_and_then_as_ended() {
+    let mut board = board();
+    assert_eq!(shipped().unwrap()["TidegateShedding"].patience, Millis(15_000));
+    assert!(see(&mut board, 0..1, 0).is_empty() && see(&mut board, 0..1, 14_999).is_empty());
+    let told = see(&mut board, 0..1, 15_000);
+    assert_eq!((told.len(), &told[0].ends_at), (1, &None));
+    let label = |name| told[0].labels[name].as_str();
+    assert_eq!((label("severity"), label("server"), label("class")), ("page", "server-1", "c0"));
+    assert_eq!(told[0].annotations["runbook"], "docs/runbooks/shedding.md");
+    let ended = see(&mut board, 0..0, 20_000);
+    assert_eq!(ended[0].ends_at.as_deref(), Some("2027-01-15T08:00:20Z"));
+    assert_eq!(see(&mut board, 0..0, 319_000).len(), 1, "whoever was away hears of its end");
+    assert!(see(&mut board, 0..0, 320_000).is_empty());
+    // What comes back begins anew, and what never lasted was never told.
+    assert!(see(&mut board, 0..1, 400_000).is_empty() && see(&mut board, 0..0, 414_000).is_empty());
+}
+
+#[test]
+fn thousands_of_alerts_are_the_oldest_and_a_count() {
+    let mut board = board();
+    see(&mut board, 500..500 + OF_ONE_RULE, 0);
+    let told = see(&mut board, 0..9_000, 1_000);
+    assert!(told.is_empty());
+    let told = see(&mut board, 0..9_000, 16_000);
+    assert_eq!(told.len(), OF_ONE_RULE + 1);
+    let old = |alert: &&Alert| alert.labels.get("class").is_some_and(|c| (500..550).any(|n| *c == format!("c{n}")));
+    assert_eq!(told.iter().filter(old).count(), OF_ONE_RULE, "who was told of stays told of");
+    let more = told.last().unwrap();
+    assert!(more.labels["more"] == "yes" && more.annotations["summary"].contains("8950 more"), "{more:?}");
+}
+
+#[test]
+fn flags_that_cannot_work_are_refused_with_the_mend() {
+    crypto();
+    let check = |address: &str, insecure| {
+        let access = Access { alertmanagers: vec![address.to_owned()], ..Access::default() };
+        access.check(insecure).map_err(|error| format!("{error:#}"))
+    };
+    assert_eq!(check("http://127.0.0.1:9093", false), Ok(()));
+    assert_eq!(check("http://10.0.0.1:9093", true), Ok(()));
+    for (address, word) in [
+        ("http://10.0.0.1:9093", "--insecure-plaintext"),
+        ("10.0.0.1:9093", "https://HOST:9093"),
+        ("ftp://10.0.0.1", "https://HOST:9093"),
+        ("https://me:secret@10.0.0.1:9093", "--alertmanager-user"),
+    ] {
+        let why = check(address, false).unwrap_err();
+        assert!(why.contains(word) && !why.contains("secret"), "{why}");
+    }
+    let user = Access {
+        alertmanagers: vec!["http://127.0.0.1:9093".to_owned()],
+        alertmanager_user: Some("/nowhere".into()),
+        ..Access::default()
+    };
+    assert!(format!("{:#}", user.check(false).unwrap_err()).contains("/nowhere"));
+}
+
+/// Answers every request with 200, or while it is `ill` with 503; counts what it took.
+async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, ill, taken) = (listener.local_addr().unwrap(), Arc::new(AtomicBool::new(true)), Arc::default());
+    let (sick, count): (_, Arc<AtomicUsize>) = (Arc::clone(&ill), Arc::clone(&taken));
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let (mut part, mut asked) = ([0; 4_096], Vec::new());
+            while let Ok(read @ 1..) = stream.read(&mut part).await {
+                asked.extend_from_slice(&part[..read]);
+                // Head and body may come apart; nothing stands, so that the body is an empty list.
+                if !asked.ends_with(b"[]") {
+                    continue;
+                }
+                asked.clear();
+                let ill = sick.load(Ordering::Relaxed);
+                count.fetch_add(usize::from(!ill), Ordering::Relaxed);
+                let status = if ill { "503 Service Unavailable" } else { "200 OK" };
+                let answer = format!("HTTP/1.1 {status}\r\ncontent-length: 4\r\n\r\nword");
+                let _ = stream.write_all(answer.as_bytes()).await;
+            }
+        }
+    });
+    (format!("http://{address}/"), ill, taken)
+}
+
+/// As `main` does for the program.
+fn crypto() {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}
+
+#[tokio::test]
+async fn one_that_hangs_keeps_no_other_from_hearing_and_each_is_named() {
+    crypto();
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, ill, taken) = fake_alertmanager().await;
+    let hangs = format!("http://{}", silent.local_addr().unwrap());
+    let access = Access { alertmanagers: vec![hangs, address], ..Access::default() };
+    let paging = Arc::new(Paging::new("server-1", &access, || at(0)));
+    let faults = || paging.pagers().into_iter().map(|p| p.fault).collect::<Vec<_>>();
+    let running = tokio::spawn(Arc::clone(&paging).run(|| None));
+    let until = async |what: &dyn Fn(&[Option<String>]) -> bool| {
+        let waited = tokio::time::timeout(Duration::from_secs(20), async {
+            while !what(&faults()) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        });
+        assert!(waited.await.is_ok(), "{:?}", faults());
+    };
+    until(&|f| f[1].as_ref().is_some_and(|why| why.starts_with("it answers 503 Service Unavailable word"))).await;
+    assert!(paging.page().ends_with("\ntidegate_alertmanagers_failing 2\n"), "{}", paging.page());
+    ill.store(false, Ordering::Relaxed);
+    until(&|f| f[1].is_none()).await;
+    assert_eq!(taken.load(Ordering::Relaxed), 1, "also where nothing stands");
+    until(&|f| f[0].as_ref().is_some_and(|why| why.contains("timed out"))).await;
+    assert!(faults()[1].is_none() && !running.is_finished());
+    running.abort();
+}
+
+#[test]
+fn what_is_sent_is_what_alertmanager_reads() {
+    let mut board = Board::new("server-1".to_owned(), BTreeMap::new());
+    let told = see(&mut board, 0..1, 0);
+    let text = "{\"labels\":{\"alertname\":\"TidegateShedding\",\"class\":\"c0\",\"server\":\"server-1\"},\
+                \"annotations\":{\"summary\":\"server-1: sheds\"}}";
+    assert_eq!(serde_json::to_string(&told[0]).unwrap(), text);
+    let ended = see(&mut board, 0..0, 1);
+    assert!(serde_json::to_string(&ended[0]).unwrap().ends_with("\"endsAt\":\"2027-01-15T08:00:00Z\"}"));
+}

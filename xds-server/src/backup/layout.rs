@@ -1,0 +1,193 @@
+//! The layout of what servers keep, and the way from an older one to this build's: a backup first, then step by step.
+//!
+//! A build reads the layout before its own too, so that an upgrade goes server by server: the last one to be renewed brings the store up.
+//! Every portion of a step is a transaction that holds only under the layout from which it starts: one that is broken off goes on, and
+//! two servers that begin at once do it once.
+
+use crate::backup::Fault;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use tidegate_controller::keys::{self, LAYOUT_NOW};
+use tidegate_store::record::BackupHead;
+use tidegate_store::{Condition, Op, Store, Txn};
+
+/// One step upwards.
+struct Step {
+    to: u32,
+    /// The next portion of what changes; none: all has changed. Asked again after each, also by another server.
+    next: fn(&dyn Store) -> Result<Vec<Op>, Fault>,
+}
+
+/// From the first layout to this build's, one by one. What was kept before there was a number is layout 0: nothing in it changes, but
+/// that from now on it has one, which older programs are refused by.
+const STEPS: &[Step] = &[Step { to: 1, next: |_| Ok(Vec::new()) }];
+
+/// What became of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Brought {
+    /// It has this build's layout.
+    Stands,
+    /// It keeps this older one, which this build reads too: there was no folder for a backup.
+    Left(u32),
+    /// It was brought up from this layout; the backup of before lies there.
+    Up(u32, PathBuf),
+}
+
+/// The layout that a store has; none: there is nothing in it.
+///
+/// # Errors
+/// When the store does not answer.
+pub fn layout(store: &dyn Store) -> Result<Option<u32>, Fault> {
+    let number = store.get(keys::LAYOUT)?.map(|row| row.value.try_into().map(u32::from_be_bytes).unwrap_or(u32::MAX));
+    if number.is_some() || store.get(keys::END)?.is_some() { Ok(Some(number.unwrap_or(0))) } else { Ok(None) }
+}
+
+/// Brings the store to this build's layout. Where something has to change, a backup is written to `folder` first; without one it stays
+/// as it is.
+///
+/// # Errors
+/// [`Fault::Newer`]: a newer build keeps it, nothing was changed. When the backup cannot be written: nothing was changed. When the store
+/// fails: the same call goes on.
+pub fn bring_up(store: &dyn Store, folder: Option<&Path>, head: &BackupHead) -> Result<Brought, Fault> {
+    climb(store, folder, head, (LAYOUT_NOW, STEPS))
+}
+
+fn climb(
+    store: &dyn Store,
+    folder: Option<&Path>,
+    head: &BackupHead,
+    (last, steps): (u32, &[Step]),
+) -> Result<Brought, Fault> {
+    let Some(found) = layout(store)? else {
+        // New, or another server begins it at the same time with the same number.
+        store.txn(Txn::of(vec![Op::put(keys::LAYOUT, last.to_be_bytes())]).when(keys::LAYOUT, Condition::Absent))?;
+        return Ok(Brought::Stands);
+    };
+    if found > last {
+        return Err(Fault::Newer { found, known: last });
+    }
+    if found == last {
+        return Ok(Brought::Stands);
+    }
+    let Some(folder) = folder else { return Ok(Brought::Left(found)) };
+    let file = backup(store, folder, head, found)?;
+    for step in steps.iter().filter(|step| step.to > found) {
+        let stands = || match step.to - 1 {
+            0 => Condition::Absent,
+            number => Condition::Value(number.to_be_bytes().to_vec()),
+        };
+        loop {
+            let mut ops = (step.next)(store)?;
+            let done = ops.is_empty();
+            if done {
+                ops.push(Op::put(keys::LAYOUT, step.to.to_be_bytes()));
+            }
+            // Where it does not hold another server was quicker: it has done this step to its end.
+            if !store.txn(Txn::of(ops).when(keys::LAYOUT, stands()))?.succeeded || done {
+                break;
+            }
+        }
+    }
+    Ok(Brought::Up(found, file))
+}
+
+/// A backup under a name of its own, whole or not there.
+fn backup(store: &dyn Store, folder: &Path, head: &BackupHead, found: u32) -> Result<PathBuf, Fault> {
+    fs::create_dir_all(folder)?;
+    let file = folder.join(format!("layout-{found}-{}.backup", head.at.0));
+    let mut part = tempfile::NamedTempFile::new_in(folder)?;
+    crate::backup::write(&*store.snapshot()?, head, std::io::BufWriter::new(part.as_file_mut()))?;
+    part.as_file().sync_all()?;
+    part.persist(&file).map_err(|error| error.error)?;
+    File::open(folder)?.sync_all()?;
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+    use tidegate_domain::Wall;
+    use tidegate_store::Memory;
+    use tidegate_store::conformance::Hand;
+    use tidegate_store::record::Link;
+
+    fn head() -> BackupHead {
+        BackupHead { at: Wall(1_700_000_000_000), version: "0.2.0".to_owned() }
+    }
+
+    /// As a build without a number left it, with 250 keys that a later layout wants elsewhere.
+    fn old() -> Memory {
+        let store = Memory::new(Hand::default().clock(), 8);
+        let end = keys::encode_end(&Link { sequence: 0, hash: [0; 32] });
+        store.txn(Txn::of(vec![Op::put(keys::END, end)])).unwrap();
+        for n in 0..250 {
+            store.txn(Txn::of(vec![Op::put(format!("old/{n:03}"), "x")])).unwrap();
+        }
+        store
+    }
+
+    thread_local! {
+        /// Portions until the store fails; -1: it never does.
+        static LEFT: Cell<i32> = const { Cell::new(-1) };
+    }
+
+    /// Moves what stands under `old/`, forty keys at a time.
+    fn moves(store: &dyn Store) -> Result<Vec<Op>, Fault> {
+        if LEFT.replace(LEFT.get() - 1) == 0 {
+            return Err(Fault::Io(std::io::Error::other("killed here")));
+        }
+        let (_, rows) = store.range("old/")?;
+        let both = |(key, row): (String, tidegate_store::record::Row)| {
+            [Op::put(key.replace("old/", "new/"), row.value), Op::delete(key)]
+        };
+        Ok(rows.into_iter().take(40).flat_map(both).collect())
+    }
+    const LATER: (u32, &[Step]) = (2, &[Step { to: 1, next: |_| Ok(Vec::new()) }, Step { to: 2, next: moves }]);
+
+    fn count(store: &dyn Store, prefix: &str) -> usize {
+        store.range(prefix).unwrap().1.len()
+    }
+
+    #[test]
+    fn an_older_store_is_backed_up_and_then_brought_up() {
+        let (dir, store) = (tempfile::tempdir().unwrap(), old());
+        let Brought::Up(0, file) = climb(&store, Some(dir.path()), &head(), LATER).unwrap() else {
+            panic!("it was old")
+        };
+        assert_eq!((count(&store, "old/"), count(&store, "new/"), layout(&store).unwrap()), (0, 250, Some(2)));
+        let restored = Memory::new(Hand::default().clock(), 8);
+        crate::backup::restore_from(&file, &restored, head().at, "0.1.0").unwrap();
+        assert_eq!((count(&restored, "old/"), layout(&restored).unwrap()), (250, Some(0)), "it is as it was before");
+        assert_eq!(climb(&store, Some(dir.path()), &head(), LATER).unwrap(), Brought::Stands);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "one backup, and nothing half written");
+    }
+
+    #[test]
+    fn one_that_was_broken_off_goes_on() {
+        let (dir, store) = (tempfile::tempdir().unwrap(), old());
+        LEFT.set(3);
+        assert!(climb(&store, Some(dir.path()), &head(), LATER).is_err());
+        assert_eq!((count(&store, "old/"), layout(&store).unwrap()), (130, Some(1)));
+        LEFT.set(-1);
+        assert!(matches!(climb(&store, Some(dir.path()), &head(), LATER).unwrap(), Brought::Up(1, _)));
+        assert_eq!((count(&store, "new/"), layout(&store).unwrap()), (250, Some(2)));
+    }
+
+    #[test]
+    fn without_a_backup_nothing_changes_and_a_newer_store_is_left_alone() {
+        let (dir, store) = (tempfile::tempdir().unwrap(), old());
+        let file = dir.path().join("file");
+        fs::write(&file, "").unwrap();
+        assert!(climb(&store, Some(&file.join("folder")), &head(), LATER).is_err());
+        assert_eq!((count(&store, "old/"), layout(&store).unwrap()), (250, Some(0)));
+        assert_eq!(climb(&store, None, &head(), LATER).unwrap(), Brought::Left(0));
+        climb(&store, Some(dir.path()), &head(), LATER).unwrap();
+        let refused = bring_up(&store, None, &head()).unwrap_err();
+        assert!(refused.to_string().contains("layout 2") && matches!(refused, Fault::Newer { .. }), "{refused}");
+        let empty = Memory::new(Hand::default().clock(), 8);
+        assert_eq!(layout(&empty).unwrap(), None);
+        assert_eq!(bring_up(&empty, None, &head()).unwrap(), Brought::Stands);
+        assert_eq!(layout(&empty).unwrap(), Some(LAYOUT_NOW));
+    }
+}

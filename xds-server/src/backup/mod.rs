@@ -1,0 +1,321 @@
+//! A store as one file: written while servers go on, and restored into a store that is empty, of whatever kind.
+//!
+//! Owns what goes along, and how far counters are lifted afterwards. Refuses to write over anything, and to leave a store that looks
+//! whole before it is.
+
+pub mod layout;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+use tidegate_controller::history::{self, ReadError};
+use tidegate_controller::{keys, persist};
+use tidegate_domain::{Millis, Mono, Subject, Wall};
+use tidegate_store::record::{
+    BackupError, BackupHead, BackupPart, BackupReader, BackupWriter, DATABASES, Entry, EntryBody, Event, EventKind,
+    INCARNATION, chunk, encode_committed_plan, encode_entry,
+};
+use tidegate_store::{
+    Changed, Condition, Embedded, OPS_MAX, Op, Options, Snapshot, Store, StoreError, TXN_MAX, Txn, Urgency,
+};
+use tokio::sync::mpsc;
+
+/// Rows read at a time.
+const ROWS: usize = 256;
+/// Blobs read at a time.
+const BLOBS: usize = 8;
+/// Counters of a restored store go on at the time of day in these, since 1970: no counter rises faster, so that it is above whatever
+/// was given out since the backup was made, and since an earlier restore of it.
+const TICK: Millis = Millis(100);
+
+/// Why a store could not be backed up or restored.
+#[derive(Debug, thiserror::Error)]
+pub enum Fault {
+    /// The backup cannot be read. Nothing was changed.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// The backup cannot be written.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The store did not answer. A restore may be half done: no server starts on it, and the same call goes on.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// What the store holds is damaged.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A newer build keeps it. Nothing was changed.
+    #[error(
+        "the store has layout {found}, this build knows {known}: use the newer build, or restore a backup of before"
+    )]
+    Newer {
+        /// Layout found.
+        found: u32,
+        /// Layout known.
+        known: u32,
+    },
+    /// There is something in the store. Nothing was changed.
+    #[error("the store is not empty: name a new directory or another prefix, or put the old one aside first")]
+    NotEmpty,
+    /// The store did not answer the last write of a restore, and cannot be asked whether it kept it.
+    #[error(
+        "{0}. Only the last step was under way: run the same again; if it then says that the store is not empty, that step was done and \
+         all is restored"
+    )]
+    Doubt(StoreError),
+}
+
+/// What a store was restored to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Restored {
+    /// What the backup said of itself.
+    pub head: BackupHead,
+    /// Entries of the journal, the one that tells of the restore included.
+    pub entries: u64,
+    /// Generation of the plan that stands: as the backup knew it, and from now on. None: no plan was committed yet.
+    pub generation: Option<(u64, u64)>,
+    /// The same of the term.
+    pub term: (u64, u64),
+}
+
+impl fmt::Display for Restored {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { head, entries, generation, term } = self;
+        writeln!(f, "restored a backup by version {}: {entries} entries of the journal", head.version)?;
+        if let Some((was, is)) = generation {
+            writeln!(f, "plan {was} stands as generation {is}, so that every edge takes it")?;
+        }
+        write!(f, "terms go on at {} ({} in the backup); start the servers now", term.1, term.0)
+    }
+}
+
+/// Whether a key belongs to the state: not what lives only as long as a server.
+fn lasts(key: &str) -> bool {
+    ![keys::DRIVER, keys::RESTORING].contains(&key) && !key.starts_with(keys::SERVERS)
+}
+
+/// Writes all that `snapshot` holds to `out`, but what belongs to servers that live.
+///
+/// # Errors
+/// When the store or `out` fail: then the backup has no end, and nobody takes it for one.
+pub fn write(snapshot: &dyn Snapshot, head: &BackupHead, out: impl Write) -> Result<(), Fault> {
+    let mut out = BackupWriter::begin(out, head)?;
+    let mut after = None;
+    loop {
+        let blobs = snapshot.blobs(after, BLOBS)?;
+        let Some((last, _)) = blobs.last() else { break };
+        after = Some(*last);
+        for (_, bytes) in blobs {
+            out.part(&BackupPart::Blob(bytes))?;
+        }
+    }
+    let mut after = String::new();
+    loop {
+        let rows = snapshot.rows(&after, ROWS)?;
+        let Some((last, _)) = rows.last() else { break };
+        after.clone_from(last);
+        let lasting = rows.into_iter().filter(|(key, row)| row.lease.is_none() && lasts(key));
+        for keys in portions(lasting.map(|(key, row)| (key, row.value))) {
+            out.part(&BackupPart::Keys(keys))?;
+        }
+    }
+    out.end()?;
+    Ok(())
+}
+
+/// Bytes that go out at once, and how many such pieces wait for a slow reader.
+const PIECE: usize = 64 * 1024;
+const PIECES: usize = 16;
+
+/// The same in pieces, made on a thread of its own as fast as they are taken. A failure is the last thing that comes.
+#[must_use]
+pub fn pieces(store: Arc<dyn Store>, head: BackupHead) -> mpsc::Receiver<io::Result<Vec<u8>>> {
+    let (send, pieces) = mpsc::channel(PIECES);
+    tokio::task::spawn_blocking(move || {
+        let out = io::BufWriter::with_capacity(PIECE, Pipe(send.clone()));
+        let written = store.snapshot().map_err(Fault::from).and_then(|snapshot| write(&*snapshot, &head, out));
+        if let Err(fault) = written {
+            tracing::warn!("a backup was broken off: {fault}");
+            let _ = send.blocking_send(Err(io::Error::other(fault)));
+        }
+    });
+    pieces
+}
+
+struct Pipe(mpsc::Sender<io::Result<Vec<u8>>>);
+impl Write for Pipe {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "whoever asked for it has gone");
+        self.0.blocking_send(Ok(bytes.to_vec())).map_err(gone)?;
+        Ok(bytes.len())
+    }
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Cut so that each portion is one transaction.
+fn portions(keys: impl Iterator<Item = (String, Vec<u8>)>) -> Vec<Vec<(String, Vec<u8>)>> {
+    let (mut portions, mut bytes) = (vec![Vec::new()], 0);
+    for (key, value) in keys {
+        let size = key.len() + value.len();
+        if bytes + size > TXN_MAX || portions.last().is_some_and(|p| p.len() == OPS_MAX) {
+            portions.push(Vec::new());
+            bytes = 0;
+        }
+        bytes += size;
+        if let Some(portion) = portions.last_mut() {
+            portion.push((key, value));
+        }
+    }
+    portions.retain(|portion| !portion.is_empty());
+    portions
+}
+
+/// Restores a backup into an empty `store`. `now` is the time of day.
+///
+/// Generation and term go on far above whatever may have been given out since the backup was made, so that edges take what comes
+/// and no driver of before can write. A restore that is broken off leaves a store on which no server starts, and begins anew.
+///
+/// # Errors
+/// When the backup is not whole, or the store is not empty: nothing was changed. When the store fails.
+pub fn restore(mut input: impl Read + Seek, store: &dyn Store, now: Wall) -> Result<Restored, Fault> {
+    // Once to the end first: a damaged backup must not be found out halfway.
+    let head = each(&mut input, |_| Ok(()))?;
+    input.seek(SeekFrom::Start(0))?;
+    begin(store)?;
+    each(&mut input, |part| match part {
+        BackupPart::Blob(bytes) => Ok(store.put_blob(&bytes, Urgency::Ordinary).map(|_| ())?),
+        BackupPart::Keys(keys) => {
+            let puts = keys.into_iter().map(|(key, value)| Op::put(key, value)).collect();
+            Ok(store.txn(Txn::of(puts)).map(|_| ())?)
+        }
+    })?;
+    lift_starts(store, now - head.at, now)?;
+    lift(store, head, now)
+}
+
+/// The same from a file, or from a copy of the directory of an embedded store; `version` is the program's.
+///
+/// # Errors
+/// Those of [`restore`]; when the copy cannot be opened.
+pub fn restore_from(backup: &Path, store: &dyn Store, now: Wall, version: &str) -> Result<Restored, Fault> {
+    if !backup.is_dir() {
+        return restore(File::open(backup)?, store, now);
+    }
+    let started = Instant::now();
+    let clock = Arc::new(move || Mono(u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX)));
+    let copy = Embedded::open(backup, Options::default(), clock)?;
+    let mut whole = tempfile::tempfile()?;
+    write(&*copy.snapshot()?, &BackupHead { at: now, version: version.to_owned() }, &mut whole)?;
+    whole.seek(SeekFrom::Start(0))?;
+    restore(whole, store, now)
+}
+
+fn each(input: impl Read, mut take: impl FnMut(BackupPart) -> Result<(), Fault>) -> Result<BackupHead, Fault> {
+    let mut reader = BackupReader::begin(io::BufReader::new(input))?;
+    while let Some(part) = reader.part()? {
+        take(part)?;
+    }
+    Ok(reader.head().clone())
+}
+
+/// Marks a store that was found empty.
+fn mark(store: &dyn Store, found: &dyn Snapshot) -> Result<(), Fault> {
+    let mark = Txn::of(vec![Op::put(keys::RESTORING, "")]);
+    // A server may have begun there since.
+    let mark = mark.when(keys::END, Condition::Absent).when(keys::TERM, Condition::Absent);
+    if found.rows("", 1)?.is_empty() && store.txn(mark)?.succeeded { Ok(()) } else { Err(Fault::NotEmpty) }
+}
+
+/// Marks the store, and takes away what a restore before left behind.
+fn begin(store: &dyn Store) -> Result<(), Fault> {
+    if store.get(keys::RESTORING)?.is_none() {
+        mark(store, &*store.snapshot()?)?;
+    }
+    loop {
+        let rows = store.snapshot()?.rows("", OPS_MAX)?;
+        let old: Vec<Op> =
+            rows.into_iter().filter(|(key, _)| key != keys::RESTORING).map(|(key, _)| Op::delete(key)).collect();
+        if old.is_empty() {
+            return Ok(());
+        }
+        store.txn(Txn::of(old))?;
+    }
+}
+
+fn lifted(counter: u64, made: Wall, now: Wall) -> u64 {
+    // A clock that was set back must not take the counters along.
+    let ticks = u64::try_from(made.max(now).0).unwrap_or(0) / TICK.0;
+    ticks.max(counter + 1)
+}
+
+/// Lifts the number of each server's last start by the backup's age. Two restores of one backup would else number the next start
+/// alike, and gossip takes a number once.
+fn lift_starts(store: &dyn Store, age: Millis, now: Wall) -> Result<(), Fault> {
+    for (key, row) in store.range(keys::START)?.1 {
+        let Ok(start) = row.value.try_into().map(u64::from_be_bytes) else { continue };
+        // The copy of a directory has no age.
+        let start = start.saturating_add(age.0).max(u64::try_from(now.0).unwrap_or(0));
+        store.txn(Txn::of(vec![Op::put(key, start.to_be_bytes())]))?;
+    }
+    Ok(())
+}
+
+/// Lifts the counters, tells the journal, and takes the mark away: in one transaction.
+fn lift(store: &dyn Store, head: BackupHead, now: Wall) -> Result<Restored, Fault> {
+    let term = persist::term(store)?;
+    let term = (term, lifted(term, head.at, now));
+    let mut puts = BTreeMap::from([(keys::TERM.to_owned(), term.1.to_be_bytes().to_vec())]);
+    if !store.range(DATABASES)?.1.is_empty() {
+        // The records may name primaries of before: all that their members were told by this store is void.
+        puts.insert(INCARNATION.to_owned(), term.1.to_be_bytes().to_vec());
+    }
+    let mut generation = None;
+    if let Some(mut plan) = persist::committed(store)? {
+        let lifted = lifted(plan.generation, head.at, now);
+        generation = Some((plan.generation, lifted));
+        plan.generation = lifted;
+        let chunked =
+            chunk(&encode_committed_plan(&plan)).map_err(|e| ReadError::Damaged { what: format!("the plan ({e})") })?;
+        for (_, blob) in &chunked.blobs {
+            store.put_blob(blob, Urgency::Ordinary)?;
+        }
+        puts.insert(keys::PLAN.to_owned(), chunked.root.0.to_vec());
+    }
+    let stands =
+        generation.map_or("no plan had been made".to_owned(), |(was, is)| format!("plan {was} stands as {is}"));
+    let alarm =
+        format!("the store was restored from a backup; {stands}; what was decided after the backup is not on record");
+    let event = Event {
+        subject: Subject("server".to_owned()),
+        reason: String::new(),
+        kind: EventKind::AlarmRaised { alarm },
+        decision: None,
+    };
+    let entry = Entry::following(&history::end(store)?, now, EntryBody::Event(event));
+    puts.insert(keys::journal(entry.sequence), encode_entry(&entry));
+    puts.insert(keys::END.to_owned(), keys::encode_end(&entry.link()));
+    let mut ops: Vec<Op> = puts.into_iter().map(|(key, value)| Op::put(key, value)).collect();
+    ops.push(Op::delete(keys::RESTORING));
+    match store.txn(Txn::of(ops)) {
+        Err(error) if error.changed() == Changed::Perhaps => was_lifted(store, term.1, error)?,
+        answer => {
+            answer?;
+        }
+    }
+    Ok(Restored { head, entries: entry.sequence, generation, term })
+}
+
+/// The last step got no answer, and the next read settles it. Where it was not kept, or nobody can say, that is told by `error`.
+fn was_lifted(store: &dyn Store, term: u64, error: StoreError) -> Result<(), Fault> {
+    let Ok(rows) = store.get_all(&[keys::TERM, keys::RESTORING]) else { return Err(Fault::Doubt(error)) };
+    let stands = rows.into_iter().map(|row| row.map(|row| row.value)).eq([Some(term.to_be_bytes().to_vec()), None]);
+    if stands { Ok(()) } else { Err(error.into()) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,244 @@
+//! A store, its backup, and what may go wrong between them.
+
+use super::*;
+use std::io::Cursor;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tidegate_domain::Millis;
+use tidegate_store::conformance::Hand;
+use tidegate_store::record::BlobHash;
+use tidegate_store::{LeaseId, Memory, Reason, Row, StoreHealth, TxnOutcome, Watch};
+
+const HEAD: BackupHead = BackupHead { at: Wall(1_700_000_000_000), version: String::new() };
+
+fn memory() -> Memory {
+    Memory::new(Hand::default().clock(), 8)
+}
+/// A store with more rows than a page, some of them large, and a few blobs.
+fn filled() -> Memory {
+    let store = memory();
+    let puts = (0..600).map(|n| Op::put(keys::journal(n), vec![7; if n % 10 == 0 { 60_000 } else { 10 }]));
+    for portion in puts.collect::<Vec<_>>().chunks(16) {
+        store.txn(Txn::of(portion.to_vec())).unwrap();
+    }
+    for n in 0..20_u8 {
+        store.put_blob(&[n; 9], Urgency::Ordinary).unwrap();
+    }
+    store.txn(Txn::of(vec![Op::put(keys::TERM, 12_u64.to_be_bytes()), Op::put(keys::DRIVER, "lives")])).unwrap();
+    store.txn(Txn::of(vec![Op::put(format!("{}one", keys::SERVERS), "lives")])).unwrap();
+    let lease = store.grant(Millis(1_000)).unwrap();
+    store.txn(Txn::of(vec![Op::Put { key: "leased".into(), value: vec![], lease: Some(lease) }])).unwrap();
+    store
+}
+fn backup(store: &dyn Store) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write(&*store.snapshot().unwrap(), &HEAD, &mut bytes).unwrap();
+    bytes
+}
+
+/// The fixture is a backup that commit 3ed9be9 wrote after its demo: an outage, a recovery and a drain.
+#[test]
+fn released_backup_opens_verifies_and_replays_identically() {
+    use tidegate_controller::history;
+    let store = memory();
+    restore(Cursor::new(include_bytes!("../../fixtures/3ed9be9.backup")), &store, HEAD.at).unwrap();
+    let checked = history::checked(&store, 0, 10_000).unwrap();
+    assert_eq!((checked.fault, checked.next), (None, None));
+    let decisions = history::decisions(&store, None, history::end(&store).unwrap().sequence, 10_000).unwrap();
+    assert!(decisions.len() >= 10);
+    for decision in &decisions {
+        let blob = |hash| store.get_blob(hash).unwrap();
+        let replayed =
+            tidegate_store::record::replay(decision, blob, tidegate_planner::VERSION, tidegate_planner::cycle);
+        assert!(replayed.unwrap().same, "decision {}", decision.id);
+    }
+}
+
+fn rows(store: &dyn Store) -> BTreeMap<String, Vec<u8>> {
+    store.range("").unwrap().1.into_iter().map(|(key, row)| (key, row.value)).collect()
+}
+
+#[test]
+fn what_lasts_comes_back_and_counters_go_on_above() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = filled();
+    let new = Embedded::open(&dir.path().join("store"), Options::default(), Hand::default().clock()).unwrap();
+    let now = Wall(HEAD.at.0 + 3_600_000);
+    let ticks = 17_000_036_000_u64;
+    let restored = restore(Cursor::new(backup(&old)), &new, now).unwrap();
+    assert_eq!((restored.term, restored.generation, restored.entries), ((12, ticks), None, 1));
+    let (mut was, mut is) = (rows(&old), rows(&new));
+    for gone in [keys::DRIVER, &format!("{}one", keys::SERVERS), "leased", keys::TERM] {
+        was.remove(gone);
+    }
+    // What the restore itself wrote.
+    assert_eq!(is.remove(keys::TERM), Some(ticks.to_be_bytes().to_vec()));
+    assert!(is.remove(keys::END).is_some() && is.insert(keys::journal(1), vec![7; 10]).is_some());
+    assert!(was == is, "{} rows became {}", was.len(), is.len());
+    for n in 0..20_u8 {
+        assert_eq!(new.get_blob(BlobHash::of(&[n; 9])).unwrap(), Some(vec![n; 9]));
+    }
+}
+
+#[test]
+fn two_restores_of_one_backup_number_no_start_alike() {
+    let old = memory();
+    let start = |store: &Memory| persist::number_start(store, "one", |last| last.unwrap_or(0) + 100_000).unwrap();
+    start(&old);
+    let bytes = backup(&old);
+    let after = |ms| {
+        let new = memory();
+        restore(Cursor::new(&bytes), &new, HEAD.at + Millis(ms)).unwrap();
+        start(&new)
+    };
+    assert!(start(&old) < after(0), "also where the backup's age is not known");
+    assert_eq!(after(9_000) - after(5_000), 4_000);
+}
+
+#[test]
+fn nothing_is_written_over_and_nothing_damaged_is_begun() {
+    let (whole, full, empty) = (backup(&filled()), filled(), memory());
+    let before = rows(&full);
+    assert!(matches!(restore(Cursor::new(&whole), &full, HEAD.at), Err(Fault::NotEmpty)));
+    assert!(rows(&full) == before);
+    for cut in [0, 30, whole.len() / 2, whole.len() - 1] {
+        assert!(matches!(restore(Cursor::new(&whole[..cut]), &empty, HEAD.at), Err(Fault::Backup(_))), "cut at {cut}");
+        assert_eq!(rows(&empty), BTreeMap::new());
+    }
+}
+
+#[test]
+fn a_restore_that_was_broken_off_begins_anew() {
+    let new = memory();
+    new.txn(Txn::of(vec![Op::put(keys::RESTORING, ""), Op::put("left behind", "")])).unwrap();
+    restore(Cursor::new(backup(&filled())), &new, HEAD.at).unwrap();
+    let rows = rows(&new);
+    assert!(!rows.contains_key("left behind") && !rows.contains_key(keys::RESTORING));
+}
+
+/// Its last step of a restore gets no answer: it was kept, or it was not, and then nothing is answered for a while.
+#[derive(Debug)]
+struct Mute {
+    store: Memory,
+    keeps: bool,
+    mute: AtomicBool,
+    recovers: bool,
+}
+impl Mute {
+    fn answer<T>(&self, answer: Result<T, StoreError>) -> Result<T, StoreError> {
+        let away = || StoreError::unavailable(Reason::TimedOut, "no answer in 2s", Changed::Perhaps);
+        if self.mute.load(Ordering::Relaxed) { Err(away()) } else { answer }
+    }
+}
+impl Store for Mute {
+    fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
+        if !txn.ops.contains(&Op::delete(keys::RESTORING)) {
+            return self.store.txn(txn);
+        }
+        if self.keeps {
+            self.store.txn(txn)?;
+        }
+        self.mute.store(true, Ordering::Relaxed);
+        let answer = self.answer(self.store.revision()).map(|revision| TxnOutcome { revision, succeeded: true });
+        self.mute.store(!self.recovers, Ordering::Relaxed);
+        answer
+    }
+    fn get(&self, key: &str) -> Result<Option<Row>, StoreError> {
+        self.answer(self.store.get(key))
+    }
+    fn get_all(&self, keys: &[&str]) -> Result<Vec<Option<Row>>, StoreError> {
+        self.answer(self.store.get_all(keys))
+    }
+    fn revision(&self) -> Result<u64, StoreError> {
+        self.store.revision()
+    }
+    fn range(&self, prefix: &str) -> Result<(u64, Vec<(String, Row)>), StoreError> {
+        self.store.range(prefix)
+    }
+    fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError> {
+        self.store.watch(prefix, from)
+    }
+    fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
+        self.store.grant(ttl)
+    }
+    fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
+        self.store.keep_alive(lease)
+    }
+    fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
+        self.store.revoke(lease)
+    }
+    fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError> {
+        self.store.put_blob(bytes, urgency)
+    }
+    fn get_blob(&self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
+        self.store.get_blob(hash)
+    }
+    fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
+        self.store.remove_blobs(hashes)
+    }
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
+        self.store.snapshot()
+    }
+    fn health(&self) -> StoreHealth {
+        self.store.health()
+    }
+}
+
+#[test]
+fn a_last_step_without_an_answer_is_looked_up() {
+    let whole = backup(&filled());
+    let run = |keeps, recovers| {
+        let new = Mute { store: memory(), keeps, mute: AtomicBool::new(false), recovers };
+        let first = restore(Cursor::new(&whole), &new, HEAD.at);
+        (first, restore(Cursor::new(&whole), &new.store, HEAD.at))
+    };
+    let (kept, again) = run(true, true);
+    assert_eq!(kept.unwrap().entries, 1);
+    assert!(matches!(again, Err(Fault::NotEmpty)));
+    let (lost, again) = run(false, true);
+    assert!(matches!(lost, Err(Fault::Store(_))), "{lost:?}");
+    again.unwrap();
+    let (doubtful, again) = run(true, false);
+    let said = doubtful.unwrap_err().to_string();
+    assert!(said.contains("run the same again") && matches!(again, Err(Fault::NotEmpty)), "{said}");
+}
+
+#[test]
+fn a_store_on_which_a_server_begins_is_not_marked() {
+    // A server takes its term between the look and the mark.
+    let store = memory();
+    let looked = store.snapshot().unwrap();
+    store.txn(Txn::of(vec![Op::put(keys::TERM, 1_u64.to_be_bytes())])).unwrap();
+    assert!(matches!(mark(&store, &*looked), Err(Fault::NotEmpty)));
+    assert_eq!(store.get(keys::RESTORING).unwrap(), None);
+}
+
+#[test]
+fn counters_pass_whatever_was_given_out_since() {
+    let made = HEAD.at;
+    let first = lifted(57, made, Wall(made.0 + 60_000));
+    let again = lifted(57, made, Wall(made.0 + 120_000));
+    assert!(first > 57 && again >= first + 600, "a second restore of the same backup: {first}, {again}");
+    assert_eq!(lifted(57, made, Wall(0)), lifted(57, made, made), "a clock that went back");
+    assert_eq!(lifted(u64::MAX / 2, made, made), u64::MAX / 2 + 1);
+}
+
+#[test]
+fn a_restore_begins_a_new_life_for_databases() {
+    let (old, new, again) = (memory(), memory(), memory());
+    old.txn(Txn::of(vec![Op::put(format!("{DATABASES}payroll"), "record")])).unwrap();
+    let life = |store: &Memory| store.get(INCARNATION).unwrap().map(|row| row.value);
+    restore(Cursor::new(backup(&old)), &new, HEAD.at).unwrap();
+    restore(Cursor::new(backup(&new)), &again, HEAD.at).unwrap();
+    assert!(life(&old).is_none() && life(&new).is_some() && life(&again) > life(&new));
+}
+
+#[test]
+fn a_copied_directory_is_restored_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+    let open = |at: &Path| Embedded::open(at, Options::default(), Hand::default().clock()).unwrap();
+    open(&old).txn(Txn::of(vec![Op::put("a", "1")])).unwrap();
+    let new = open(&new);
+    restore_from(&old, &new, HEAD.at, "0.1.0").unwrap();
+    assert_eq!(rows(&new).get("a"), Some(&b"1".to_vec()));
+}

@@ -1,0 +1,111 @@
+//! Events for readers of the operator API: the newest in memory, and a channel for what comes.
+//!
+//! Owns what one server tells of its own loop and, where another drives, of the journal. Refuses to tell anything twice.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+use tidegate_api::tokens::hex;
+use tidegate_api::{self as api, EventLine};
+use tidegate_controller::{Told, told_again};
+use tidegate_store::record::{Decision, Entry, MoveSummary};
+use tokio::sync::broadcast;
+
+/// So many are kept for who comes later; older ones are in the journal.
+const KEPT: usize = 4_096;
+/// A follower that is so many events behind is cut off and must come again.
+const BEHIND: usize = 1_024;
+
+/// The newest events.
+#[derive(Debug)]
+pub struct Events {
+    kept: Mutex<VecDeque<EventLine>>,
+    follow: broadcast::Sender<EventLine>,
+}
+
+impl Default for Events {
+    fn default() -> Self {
+        Self { kept: Mutex::default(), follow: broadcast::channel(BEHIND).0 }
+    }
+}
+
+impl Events {
+    /// Logs an event and tells followers; but where another server drives, the journal is what they are told.
+    pub fn tell(&self, told: Told, drives: bool) {
+        let line = line(told);
+        let (decision, by) = (line.decision.unwrap_or(0), line.by.as_deref().unwrap_or(""));
+        tracing::info!(target: "tidegate::event", kind = line.kind, decision, by, about = line.about, "{}", line.text);
+        if line.sequence > 0 || drives {
+            self.keep(&mut self.kept.lock().unwrap_or_else(PoisonError::into_inner), line);
+        }
+    }
+
+    fn keep(&self, kept: &mut VecDeque<EventLine>, line: EventLine) {
+        if kept.len() >= KEPT {
+            kept.pop_front();
+        }
+        kept.push_back(line.clone());
+        // Nobody may be following.
+        let _ = self.follow.send(line);
+    }
+
+    /// What the journal holds, in order. What was told already is passed over; what was told and never came to stand there, because
+    /// another server took over, is forgotten.
+    pub fn fill(&self, entries: &[Entry]) {
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        for line in entries.iter().map(event_line) {
+            let held = kept.iter().rfind(|k| k.sequence == line.sequence);
+            if held.is_none_or(|held| (held.at_ms, &held.text) != (line.at_ms, &line.text)) {
+                kept.retain(|k| k.sequence < line.sequence);
+                self.keep(&mut kept, line);
+            }
+        }
+    }
+
+    /// All that is kept, and what comes after exactly these.
+    #[must_use]
+    pub fn all(&self) -> (Vec<EventLine>, broadcast::Receiver<EventLine>) {
+        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        (kept.iter().cloned().collect(), self.follow.subscribe())
+    }
+}
+
+/// An entry of the journal as followers were told, under the same words.
+#[must_use]
+pub fn event_line(entry: &Entry) -> EventLine {
+    line(told_again(entry))
+}
+
+fn move_sentence(m: &MoveSummary) -> String {
+    let MoveSummary { class, group, kind, share, why } = m;
+    format!("{}: {share} of {class} at {group} moves: {why}", kind.word())
+}
+
+/// A decision as readers are told it, as far as that takes no replay.
+#[must_use]
+pub fn decision_head(decision: &Decision) -> api::DecisionDetail {
+    api::DecisionDetail {
+        api_version: api::VERSION.to_owned(),
+        line: api::DecisionLine {
+            id: decision.id,
+            at_ms: decision.at.0,
+            generation: decision.generation,
+            summary: decision.summary.clone(),
+        },
+        moves: decision.moves.iter().map(move_sentence).collect(),
+        term: decision.term,
+        fleet: hex(&decision.fleet.0),
+        policy: hex(&decision.policy),
+        kernel: decision.kernel_version.clone(),
+        input: decision.input.to_string(),
+        output: hex(&decision.output_hash),
+        verdicts: Vec::new(),
+        places: Vec::new(),
+        acked_after_ms: None,
+        same_kernel: true,
+    }
+}
+
+fn line(told: Told) -> EventLine {
+    let Told { sequence, at, mono, decision, kind, about, by, text } = told;
+    EventLine { sequence, at_ms: at.0, mono_ns: mono.0, kind: kind.to_owned(), decision, about, by, text }
+}

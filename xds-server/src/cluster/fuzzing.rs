@@ -1,0 +1,22 @@
+//! A door for fuzzers, and for the tests that run over the fuzzers' corpus. Behind the feature `fuzzing`: no program has it.
+
+use crate::cluster::others::Others;
+use prost::Message;
+use tidegate_controller::{Input, Now};
+use tidegate_domain::{Mono, Wall};
+use tidegate_proto::v1::{NewsTold, ServerRow};
+
+/// `data` as another server's answer; whether it was taken. Nothing of what is taken lies in the future, and all can be shown.
+pub fn news(data: &[u8]) -> bool {
+    let Ok(told) = NewsTold::decode(data) else { return false };
+    let (name, now) = (told.name.clone(), Now { mono: Mono(60_000_000_000), wall: Wall(1_700_000_000_000) });
+    let mut others = Others::default();
+    others.roster(vec![(1, ServerRow { name: name.clone(), ..ServerRow::default() })], now.mono);
+    let Ok(heard) = others.told(&name, told, 7, (now, now)) else { return false };
+    for input in &heard.inputs {
+        assert!(!matches!(input, Input::LoadElsewhere { at, .. } if *at > now.mono), "{input:?}");
+    }
+    assert!(others.nodes(now.mono).iter().all(|(server, node)| *server == name && node.connected));
+    assert_eq!(others.lines(now.mono).len(), 1);
+    true
+}

@@ -1,0 +1,250 @@
+//! The other servers: who is there by the roster in the store, and what each says of its edges.
+//!
+//! Owns that memory, and how far their clocks are from this one's. Refuses to guess: of a server that is there and does not
+//! answer it says so.
+
+use crate::cluster::wire;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tidegate_api::ServerLine;
+use tidegate_controller::{Input, Now};
+use tidegate_domain::{Millis, Mono};
+use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldEdge, ToldRoute};
+use tidegate_xds::TypeUrl;
+use tidegate_xds::server::{NodeStatus, Progress};
+
+/// The roster is read once a second. Who has not signed for so many looks, and does not answer, is not there: a store that is away
+/// is no look, and a server that the store has lost goes on serving its edges.
+const MISSED: u32 = 5;
+/// Its row is taken away after so many.
+const MISSED_LONG: u32 = 60;
+/// What the edges of a server do is not known when it has not answered for so long.
+const UNHEARD: Millis = Millis(2_000);
+
+/// What came of one answer.
+#[derive(Debug, Default)]
+pub(crate) struct Heard {
+    /// For the controller.
+    pub(crate) inputs: Vec<Input>,
+    /// There is more already.
+    pub(crate) more: bool,
+    /// It had not been heard before.
+    pub(crate) again: bool,
+}
+
+/// One other server.
+#[derive(Debug, Default)]
+struct Other {
+    row: ServerRow,
+    /// The store's revision that wrote the row, and the looks since that it has stood so.
+    written: u64,
+    missed: u32,
+    /// When it answered last.
+    heard: Option<Mono>,
+    /// Why it does not; empty: it does.
+    why_not: String,
+    process: u64,
+    last: u64,
+    /// Names the process: it numbers its streams anew with every start.
+    named: Arc<str>,
+    /// By stream, and when it was said.
+    edges: BTreeMap<u64, (Mono, ToldEdge)>,
+    generation: u64,
+    routes: Vec<ToldRoute>,
+    /// When it last served the same as this server.
+    same: Mono,
+    /// Its clock less this one's, and half the round trip, by which that may be wrong; milliseconds.
+    ahead: Option<(i64, u64)>,
+}
+
+impl Other {
+    fn is_there(&self, now: Mono) -> bool {
+        self.missed < MISSED || self.is_heard(now)
+    }
+    fn is_heard(&self, now: Mono) -> bool {
+        self.heard.is_some_and(|at| now.since(at) < UNHEARD)
+    }
+
+    /// Takes how its edges stand; gives what they refused since.
+    fn edges(&mut self, told: &mut NewsTold, now: Mono) -> Vec<Input> {
+        let whole = told.whole || told.process != self.process;
+        let mut before = if whole { std::mem::take(&mut self.edges) } else { BTreeMap::new() };
+        if told.process != self.process {
+            before.clear();
+        }
+        let mut refusals = Vec::new();
+        for edge in std::mem::take(&mut told.edges) {
+            let held = self.edges.get(&edge.stream).or_else(|| before.get(&edge.stream));
+            for t in &edge.types {
+                let known = held.and_then(|(_, h)| h.types.iter().find(|h| h.kind == t.kind)).and_then(|h| h.nacked);
+                if let (Some(generation), Some(kind)) =
+                    (t.nacked.filter(|n| known != Some(*n)), TypeUrl::ALL.get(t.kind as usize))
+                {
+                    let (node, resource_type, words) = (edge.node.clone(), kind.short().to_owned(), t.words.clone());
+                    refusals.push(Input::Nacked { node, resource_type, generation, words });
+                }
+            }
+            self.edges.insert(edge.stream, (now, edge));
+        }
+        for stream in &told.gone {
+            self.edges.remove(stream);
+        }
+        refusals
+    }
+}
+
+/// All but this one, by name.
+#[derive(Debug, Default)]
+pub(crate) struct Others(BTreeMap<String, Other>);
+
+impl Others {
+    /// Takes the roster without this server's row: the store's revision that wrote each row, and the row. Gives those that are to
+    /// be taken away.
+    pub(crate) fn roster(&mut self, rows: Vec<(u64, ServerRow)>, now: Mono) -> Vec<(String, u64)> {
+        let signed: BTreeSet<&str> = rows.iter().map(|(_, row)| row.name.as_str()).collect();
+        self.0.retain(|name, _| signed.contains(name.as_str()));
+        for (written, row) in rows {
+            let other = self.0.entry(row.name.clone()).or_default();
+            other.missed = if other.written == written { other.missed.saturating_add(1) } else { 0 };
+            (other.written, other.row) = (written, row);
+        }
+        let long = self.0.iter().filter(|(_, o)| o.missed >= MISSED_LONG && !o.is_heard(now));
+        long.map(|(name, o)| (name.clone(), o.written)).collect()
+    }
+
+    /// Who is there, and where its gRPC is.
+    pub(crate) fn there(&self, now: Mono) -> BTreeSet<(String, String)> {
+        self.0.iter().filter(|(_, o)| o.is_there(now)).map(|(name, o)| (name.clone(), o.row.grpc.clone())).collect()
+    }
+
+    /// What to ask a server next.
+    pub(crate) fn question(&self, name: &str) -> NewsAsked {
+        let (after, process) = self.0.get(name).map_or((0, 0), |o| (o.last, o.process));
+        NewsAsked { format: wire::FORMAT, after, process }
+    }
+
+    /// Takes the answer of `name` to what was asked at `asked`. What it says is as old as it says, and half the round trip.
+    /// `generation` is what this server serves.
+    ///
+    /// # Errors
+    /// Why nothing of it can be used, in words.
+    pub(crate) fn told(
+        &mut self,
+        name: &str,
+        mut told: NewsTold,
+        generation: u64,
+        (asked, now): (Now, Now),
+    ) -> Result<Heard, String> {
+        let Some(other) = self.0.get_mut(name) else { return Ok(Heard::default()) };
+        if told.name != name {
+            let (found, at) = (&told.name, &other.row.grpc);
+            return Err(format!("{at} leads to {found}: start {name} with an --xds-url that the others reach"));
+        }
+        let loads = wire::loads(&told)?;
+        let way = now.mono.since(asked.mono).0;
+        let answered = asked.mono + Millis(way / 2);
+        if told.process != other.process {
+            other.named = format!("{name} {}", told.process).into();
+        }
+        let mut inputs = other.edges(&mut told, answered);
+        inputs.extend(loads.into_iter().map(|(age, load)| {
+            let at = Mono(answered.0.saturating_sub(age.0.saturating_mul(1_000_000)));
+            Input::LoadElsewhere { server: Arc::clone(&other.named), at, load }
+        }));
+        let (then, half) = (asked.wall + Millis(way / 2), way / 2 + 1);
+        other.ahead = Some((told.wall_ms.saturating_sub(then.0), half));
+        (other.process, other.last, other.generation) = (told.process, told.last, told.generation);
+        if told.generation == generation || other.heard.is_none() {
+            other.same = now.mono;
+        }
+        other.heard = Some(now.mono);
+        other.routes = told.routes;
+        let again = !std::mem::take(&mut other.why_not).is_empty();
+        Ok(Heard { inputs, more: told.more, again })
+    }
+
+    /// A server did not answer; whether that is news.
+    pub(crate) fn silent(&mut self, name: &str, why: String) -> bool {
+        let Some(other) = self.0.get_mut(name) else { return false };
+        std::mem::replace(&mut other.why_not, why).is_empty()
+    }
+
+    fn heard(&self, now: Mono) -> impl Iterator<Item = (&String, &Other)> {
+        self.0.iter().filter(move |(_, o)| o.is_heard(now))
+    }
+
+    /// What those serve that are heard.
+    pub(crate) fn generations(&self, now: Mono) -> impl Iterator<Item = u64> {
+        self.heard(now).map(|(_, o)| o.generation)
+    }
+
+    /// The routes of databases that those serve that are heard, each with its server.
+    pub(crate) fn routes(&self, now: Mono) -> Vec<(String, ToldRoute)> {
+        self.heard(now).flat_map(|(name, o)| o.routes.iter().map(|route| (name.clone(), route.clone()))).collect()
+    }
+
+    /// How many edges each of them has; none where one that is there is not heard, or serves another generation than `generation`.
+    pub(crate) fn shares(&self, generation: u64, now: Mono) -> Option<Vec<usize>> {
+        let share = |o: &Other| (o.is_heard(now) && o.generation == generation).then_some(o.edges.len());
+        self.0.values().filter(|o| o.is_there(now)).map(share).collect()
+    }
+
+    /// Those that are there and are not heard.
+    pub(crate) fn unheard(&self, now: Mono) -> Vec<String> {
+        self.0.iter().filter(|(_, o)| o.is_there(now) && !o.is_heard(now)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// How many edges those have that are heard.
+    pub(crate) fn count(&self, now: Mono) -> usize {
+        self.heard(now).map(|(_, o)| o.edges.len()).sum()
+    }
+
+    /// The edges of those that are heard, each with its server.
+    pub(crate) fn nodes(&self, now: Mono) -> Vec<(String, NodeStatus)> {
+        let edges = self.heard(now).flat_map(|(name, o)| o.edges.values().map(move |edge| (name, edge)));
+        edges.map(|(name, (at, edge))| (name.clone(), wire::node(&wire::later(edge, now.since(*at))))).collect()
+    }
+
+    /// Adds their edges to how far a generation has come among this server's own.
+    pub(crate) fn progress(&self, mut own: Progress, generation: u64, now: Mono) -> Progress {
+        let edges = self.heard(now).flat_map(|(_, o)| o.edges.values()).map(|(_, edge)| edge);
+        let holds = |edge: &&ToldEdge| edge.types.iter().all(|t| t.synced.is_some_and(|held| held >= generation));
+        let (holding, behind): (Vec<&ToldEdge>, Vec<&ToldEdge>) =
+            edges.filter(|edge| !edge.types.is_empty()).partition(holds);
+        // One that is moving has a stream at each of two servers, and holds what it took at either.
+        let names: BTreeSet<&str> = holding.iter().map(|edge| edge.node.as_str()).collect();
+        own.outstanding.extend(behind.into_iter().map(|edge| edge.node.clone()));
+        own.outstanding.retain(|node| !names.contains(node.as_str()));
+        own.outstanding.sort();
+        own.outstanding.dedup();
+        own.acked += holding.len();
+        own
+    }
+
+    /// A line for each.
+    pub(crate) fn lines(&self, now: Mono) -> Vec<ServerLine> {
+        let line = |(name, o): (&String, &Other)| {
+            let (state, why_not) = match (o.is_heard(now), o.is_there(now)) {
+                (true, _) => ("alive", ""),
+                (false, false) => ("silent", "it has not signed the roster in the store for 5 s"),
+                (false, true) if o.why_not.is_empty() => ("unheard", "it was not asked yet"),
+                (false, true) => ("unheard", o.why_not.as_str()),
+            };
+            let heard = state == "alive";
+            ServerLine {
+                name: name.clone(),
+                api: o.row.api.clone(),
+                version: o.row.version.clone(),
+                drives: false,
+                state: state.to_owned(),
+                why_not: why_not.to_owned(),
+                edges: if heard { u32::try_from(o.edges.len()).unwrap_or(u32::MAX) } else { 0 },
+                generation: o.generation,
+                apart_ms: if heard { now.since(o.same).0 } else { 0 },
+                ahead_ms: o.ahead.filter(|_| heard).map(|(ahead, _)| ahead),
+                ahead_error_ms: o.ahead.map_or(0, |(_, error)| error),
+            }
+        };
+        self.0.iter().map(line).collect()
+    }
+}

@@ -1,0 +1,67 @@
+//! The file `books`: a SHA-256 and the record that it is of. It is replaced whole, so a crash leaves the old one or the new.
+
+use anyhow::{Context, Result};
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+use tidegate_store::record::{KeptBooks, decode_kept_books, encode_kept_books, sha256};
+
+const FILE: &str = "books";
+
+pub(crate) fn write(dir: &Path, kept: &KeptBooks) -> Result<()> {
+    let (bytes, new) = (encode_kept_books(kept), dir.join("books.new"));
+    let replace = || {
+        fs::create_dir_all(dir)?;
+        let mut file = File::create(&new)?;
+        file.write_all(&sha256(&bytes))?;
+        file.write_all(&bytes)?;
+        file.sync_all()?;
+        fs::rename(&new, dir.join(FILE))?;
+        File::open(dir)?.sync_all()
+    };
+    replace().with_context(|| format!("the books cannot be written in {}", dir.display()))
+}
+
+/// No server stays down for its books: without them money only moves later.
+pub(crate) fn read(dir: &Path) -> Option<KeptBooks> {
+    let path = Some(dir.join(FILE)).filter(|path| path.exists())?;
+    let checked = || {
+        let bytes = fs::read(&path)?;
+        let whole = bytes.split_first_chunk::<32>().filter(|(sum, record)| **sum == sha256(record));
+        anyhow::Ok(decode_kept_books(whole.context("its checksum is wrong")?.1)?)
+    };
+    let set_aside = |why: anyhow::Error| {
+        let aside = fs::rename(&path, dir.join("books.damaged")).map_or("", |()| ", and kept as books.damaged");
+        tracing::error!("{} is ignored{aside}: {why}; regret and this month's spending begin at zero", path.display());
+    };
+    checked().map_err(set_aside).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_domain::{Books, Fleet, Millis};
+
+    #[test]
+    fn books_come_back_whole_or_not_at_all() -> Result<()> {
+        let home = tempfile::tempdir()?;
+        let dir = home.path().join("cost");
+        let kept =
+            KeptBooks { fleet: Fleet::default().into(), books: Books { clock: Millis(7), ..Books::default() }.into() };
+        assert_eq!(read(&dir), None);
+        write(&dir, &kept)?;
+        fs::write(dir.join("books.new"), "what a crash left")?;
+        assert_eq!(read(&dir), Some(kept));
+        let good = fs::read(dir.join(FILE))?;
+        for at in 0..good.len() {
+            let mut flipped = good.clone();
+            flipped[at] ^= 1;
+            for bad in [&flipped, &good[..at]] {
+                fs::write(dir.join(FILE), bad)?;
+                assert_eq!(read(&dir), None, "{at}");
+                assert_eq!(fs::read(dir.join("books.damaged"))?, bad);
+            }
+        }
+        Ok(())
+    }
+}

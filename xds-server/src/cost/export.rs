@@ -1,0 +1,67 @@
+//! History as CSV: cost records in FOCUS columns, and readings as a backtest takes them.
+
+use crate::cost::{Market, lock};
+use std::sync::Arc;
+use tidegate_api::{ApiError, Code};
+use tidegate_domain::Wall;
+use tidegate_feeds::{write_focus, write_trace};
+
+/// An answer is made in memory, so it is of a day at most.
+const SPAN_MAX_MS: i64 = 86_400_000;
+
+/// The query of an export, in milliseconds since 1970. Spans that meet count each record once.
+#[derive(Debug, Clone, Copy, serde::Deserialize)]
+pub(crate) struct Span {
+    from: i64,
+    /// None: until now, with the hour that is begun.
+    to: Option<i64>,
+}
+
+impl Market {
+    /// `what` is `costs` or `readings`.
+    ///
+    /// # Errors
+    /// It is neither, the span is longer than a day, or the history is not there or cannot be read.
+    pub(crate) async fn export(self: &Arc<Self>, what: &str, span: Span) -> Result<Vec<u8>, Box<ApiError>> {
+        let (from, to) = (Wall(span.from), span.to.map_or((self.now)().wall, Wall));
+        if !(0..=SPAN_MAX_MS).contains(&to.0.saturating_sub(from.0)) {
+            return Err(
+                ApiError::new(Code::BadRequest, "`to` is not within a day after `from`", "ask day by day").into()
+            );
+        }
+        let none = || ApiError::new(Code::NotFound, "this server has no history", "`tidegate cost feeds` says why");
+        let history = self.history.get().ok_or_else(none)?;
+        let _turn = self.exporting.acquire().await;
+        self.flush().await;
+        let (this, mut csv) = (Arc::clone(self), Vec::new());
+        let written = match what {
+            "costs" => {
+                let mut records = history.costs(from, to).await.map_err(failed)?;
+                tokio::task::spawn_blocking(move || {
+                    if span.to.is_none() {
+                        records.extend(lock(&this.meter).begun(to));
+                    }
+                    write_focus(&mut csv, &records).map(|()| csv)
+                })
+            }
+            "readings" => {
+                let readings = history.readings(from, to).await.map_err(failed)?;
+                tokio::task::spawn_blocking(move || write_trace(&mut csv, &readings).map(|()| csv))
+            }
+            _ => {
+                return Err(
+                    ApiError::new(Code::NotFound, format!("there are no `{what}`"), "write costs or readings").into()
+                );
+            }
+        };
+        written.await.map_err(failed)?.map_err(failed)
+    }
+}
+
+fn failed(why: impl std::fmt::Display) -> Box<ApiError> {
+    Box::new(ApiError::new(
+        Code::Internal,
+        format!("the history cannot be read: {why}"),
+        "`tidegate cost feeds` says how it fares",
+    ))
+}

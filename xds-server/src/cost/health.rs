@@ -1,0 +1,138 @@
+//! How feeds, figures and books fare: in full, as checks, and as a line of the status. Nothing here is worse than a warning:
+//! traffic is as safe without prices as with them.
+
+use crate::cost::told::{is_refusal, micros, month};
+use crate::cost::{Market, lock};
+use tidegate_api::{CheckLine, CostFeeds, FeedLine, NoticeLine, PoolLine, VERSION, words::counted};
+use tidegate_controller::Model;
+use tidegate_domain::{Fact, Fleet, Pool, Reading, Signal, Unbelieved, Wall};
+use tidegate_feeds::{FeedStatus, History};
+use tidegate_planner::weigh::{Price, believe};
+
+impl Market {
+    pub(crate) fn polled(&self) -> Vec<FeedStatus> {
+        self.opened.get().map(|opened| opened.feeds.status()).unwrap_or_default()
+    }
+
+    /// `GET /v1/cost/feeds`.
+    #[must_use]
+    pub(crate) fn feeds(&self, model: &Model) -> CostFeeds {
+        let (now, economy) = ((self.now)().wall, &model.economy);
+        let feed = |feed: FeedStatus| FeedLine {
+            name: feed.name,
+            kind: feed.kind.word().to_owned(),
+            success_age_ms: feed.last_success.map(|at| (now - at).0),
+            polls: feed.polls,
+            failures: feed.failures.values().sum(),
+            failing: feed.failing.iter().map(|(subject, trouble)| format!("{subject}: {trouble}")).collect(),
+        };
+        let notices = economy
+            .notices
+            .iter()
+            .map(|(name, until)| NoticeLine { endpoint: name.clone(), left_ms: (*until - now).0 });
+        let unbelieved =
+            Unbelieved::ALL.map(|why| (why.word().to_owned(), economy.unbelieved.get(&why).copied().unwrap_or(0)));
+        let newest = lock(&self.newest);
+        let doubted = newest
+            .iter()
+            .filter_map(|((of, what), reading)| Some(format!("{what} of {of}: {}", doubt(&model.fleet, reading)?)));
+        let history = self.history.get().map(History::status).filter(|s| s.failing).and_then(|s| s.last_error);
+        let unkept = lock(&self.unkept).clone().into_iter().chain(history.map(|(_, why)| why.to_string())).collect();
+        CostFeeds {
+            api_version: VERSION.to_owned(),
+            feeds: self.polled().into_iter().map(feed).collect(),
+            pools: pools(model, now),
+            notices: notices.collect(),
+            believed: economy.believed,
+            unbelieved: unbelieved.into(),
+            doubted: doubted.collect(),
+            unkept,
+        }
+    }
+
+    /// For `tidegate check`; none where there are no prices, feeds or notices.
+    #[must_use]
+    pub(crate) fn checks(&self, model: &Model) -> Vec<CheckLine> {
+        let CostFeeds { feeds, pools, notices, believed, doubted, unkept, .. } = self.feeds(model);
+        if model.fleet.economics.is_none() && feeds.is_empty() && notices.is_empty() {
+            return Vec::new();
+        }
+        let failing = feeds.iter().filter(|f| !f.failing.is_empty()).map(|f| format!("feed {} fails", f.name));
+        let stale = pools.iter().filter(|p| p.stale).map(|p| format!("a figure of {} is stale or missing", p.region));
+        let passed = month(model).into_iter().filter(|s| s.passed).map(|s| format!("{} is over its budget", s.service));
+        let evicted = notices.iter().map(|n| format!("{} is being evicted", n.endpoint));
+        let all: [(&str, Vec<String>, String, &str); 6] = [
+            ("the feeds answer", failing.collect(), counted(feeds.len(), "feed"), "feeds"),
+            ("every price is fresh", stale.collect(), counted(pools.len(), "pool"), "feeds"),
+            ("readings are believed", doubted, format!("{believed} since the start"), "unbelieved"),
+            ("books and history are kept", unkept, "no write fails".to_owned(), "books"),
+            ("budgets hold", passed.collect(), "none is passed".to_owned(), "budget"),
+            ("no machine is being evicted", evicted.collect(), "no notice".to_owned(), "eviction"),
+        ];
+        let lines = all.map(|(name, wrong, well, runbook)| {
+            let mend = format!("see docs/runbooks/{runbook}.md");
+            let (grade, found, mend) = match &wrong[..] {
+                [] => ("ok", well, String::new()),
+                [one] => ("warning", one.clone(), mend),
+                [first, rest @ ..] => ("warning", format!("{first} (and {} more)", rest.len()), mend),
+            };
+            CheckLine { name: name.to_owned(), grade: grade.to_owned(), found, mend }
+        });
+        lines.into()
+    }
+
+    /// For `tidegate status`; none as for [`Self::checks`].
+    #[must_use]
+    pub(crate) fn status(&self, model: &Model) -> Option<String> {
+        let checks = Some(self.checks(model)).filter(|checks| !checks.is_empty())?;
+        let mut said: Vec<String> = checks.into_iter().filter(|c| c.grade != "ok").map(|c| c.found).collect();
+        if said.is_empty() {
+            said.push(format!("{}, every price is fresh", counted(self.polled().len(), "feed")));
+        }
+        let rulings = &model.economy.weighed.rulings;
+        let (moving, refused) =
+            (rulings.iter().filter(|r| r.stay.is_none()).count(), rulings.iter().filter(|r| is_refusal(r)).count());
+        said.push(format!("{} weighed: {moving} moving, {refused} refused a move", counted(rulings.len(), "split")));
+        Some(said.join(" · "))
+    }
+}
+
+fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {
+    let Some(economics) = &model.fleet.economics else { return Vec::new() };
+    let line = |pool: &Pool| {
+        let quote = model.economy.quotes.get(pool.region.at()).copied().unwrap_or_default();
+        let price = Price::of(economics, pool, &quote);
+        let times = [
+            quote.on_demand.map(|f| f.at),
+            quote.spot.map(|f| f.at),
+            quote.available.map(|f| f.at),
+            quote.carbon.map(|f| f.at),
+        ];
+        PoolLine {
+            region: model.fleet.regions[pool.region.at()].name.to_string(),
+            on_demand_micros: micros(price.down),
+            spot_micros: quote.spot.map(|f| micros(f.value)),
+            spot_available: price.available,
+            carbon_mg_per_kwh: quote.carbon.map(|f| f.value).or(pool.carbon),
+            age_ms: times.into_iter().flatten().min().map(|at| (now - at).0),
+            stale: price.until <= now,
+        }
+    };
+    economics.pools.iter().map(line).collect()
+}
+
+/// The controller only counts what it does not believe. To name it, the kernel is asked again.
+fn doubt(fleet: &Fleet, reading: &Reading) -> Option<String> {
+    let Fact::Region(_, signal) = reading.fact else { return None };
+    let why = believe(fleet, &mut Vec::new(), &reading.clone().arrive(reading.available_at).ok()?).err()?;
+    Some(match (why, signal) {
+        (Unbelieved::Unknown, _) => "the fleet has no such pool".to_owned(),
+        (Unbelieved::Absurd, Signal::Spot(price) | Signal::OnDemand(price)) => {
+            format!("{price} is too far from its `listPrice`")
+        }
+        (Unbelieved::OtherMethod, Signal::Carbon(_, method)) => {
+            format!("{} is not the fleet's `carbonMethod`", method.word())
+        }
+        (why, _) => why.word().to_owned(),
+    })
+}

@@ -1,0 +1,82 @@
+//! A primary goes where money has moved its class, if that has one site: by a planned switchover, judged as a person's is.
+//!
+//! Refuses to follow anything else. After an outage the failover chooses, and a primary that a person has moved stays.
+
+use crate::databases::orders::Handle;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_api::{ApiError, Code, DatabaseOrder, DatabaseRequest};
+use tidegate_config::Database;
+use tidegate_controller::{Input, Model};
+use tidegate_domain::{ClassIx, Millis, Mono, RegionName};
+use tidegate_failover::Picture;
+use tokio::sync::mpsc;
+
+/// Between two looks, and so between two tries.
+const EVERY: Duration = Duration::from_secs(1);
+/// A switchover is tried for so long after the move. Later it would come unexpected: a person decides.
+const PATIENCE: Millis = Millis(60_000);
+
+/// The region in which all of the database's class stands, if it is to have one site, and when money moved it there.
+fn site<'a>(database: &Database, model: &'a Model) -> Option<(&'a RegionName, Option<Mono>)> {
+    let fleet = &model.fleet;
+    let mut whole = fleet.economics.as_ref()?.workloads.iter().filter(|w| w.one_site).map(|w| w.class);
+    let class: ClassIx = whole.find(|class| Some(fleet.class_name(*class)) == database.class)?;
+    let plan = model.plan.as_ref()?;
+    let mut weights = (0..fleet.groups.len()).filter_map(|g| plan.split(class, g.into())).flat_map(|s| &s.weights);
+    let region = weights.next()?.region;
+    let last = |of: &[Option<Mono>]| of.get(class.at()).copied().flatten();
+    let for_money = last(&model.state.moved).filter(|at| Some(*at) > last(&model.state.forced));
+    weights.all(|w| w.region == region).then(|| (&fleet.regions[region.at()].name, for_money))
+}
+
+/// Says so where the primary and its class stand apart.
+pub(crate) fn apart(database: &Database, picture: &Picture, model: &Model) -> Option<String> {
+    let ((site, _), name) = (site(database, model)?, &database.name);
+    let primary = database.member(picture.record.as_ref()?.primary?)?.region.as_ref()?;
+    let lift = "`tidegate switchover DB --to PLACE --reason WHY` joins them";
+    (primary != site).then(|| format!("database {name}: its primary is in {primary}, and its class in {site}; {lift}"))
+}
+
+/// Runs for as long as this server drives.
+pub(crate) async fn follow(handle: Handle, inputs: mpsc::Sender<Input>, newest: impl Fn() -> Option<Arc<Model>>) {
+    let (mut seen, mut refusal) = (None, String::new());
+    let tell = |finding: &str, evidence: String| {
+        inputs.send(Input::Found {
+            about: format!("database {}", handle.database.name),
+            finding: finding.to_owned(),
+            evidence,
+        })
+    };
+    let stamp = || handle.picture.borrow().record.as_ref().map(|record| record.stamp);
+    loop {
+        tokio::time::sleep(EVERY).await;
+        let Some(model) = newest() else { continue };
+        let Some((site, Some(moved))) = site(&handle.database, &model) else { continue };
+        if seen.is_none_or(|(at, _)| at != moved) {
+            (seen, refusal) = (Some((moved, stamp())), String::new());
+        }
+        // A new epoch since the move is this switchover, or somebody else's word.
+        let due = || seen == Some((moved, stamp())) && newest().is_some_and(|now| now.may_move_for_money());
+        if !due() || model.cycled.since(moved) > PATIENCE {
+            continue;
+        }
+        let reason = format!("an economic move took its class to {site}");
+        let order = DatabaseOrder::Switchover { to: site.to_string() };
+        let request = DatabaseRequest { order, reason: reason.clone(), dry_run: false };
+        // Asked again at the last moment: the checkpoint before it may take long.
+        let still = async {
+            if !due() {
+                let why = "the primary was moved, or automation was held, meanwhile";
+                return Err(ApiError::new(Code::BadRequest, why, "a person decides").into());
+            }
+            Ok(tell("following", reason.clone()).await.is_ok())
+        };
+        if let Err(why) = handle.order(&request, still).await
+            && std::mem::replace(&mut refusal, why.code.clone()) != why.code
+            && tell("staying", format!("{reason}, but {}; {}", why.message, why.lift)).await.is_err()
+        {
+            return;
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! What the fleet knows of a database's members: where each may become primary, and how its place is.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+use tidegate_config::Database;
+use tidegate_controller::Model;
+use tidegate_domain::{
+    Accused, ClassIx, Fleet, Health, Jurisdiction, Mask, MilliRps, MoveKind, RegionIx, Verdict, Wall,
+};
+use tidegate_failover::core::driver::{Known, Seen};
+
+/// No country's code: where a member stands whose region the fleet does not have.
+const NOWHERE: &str = "ZZ";
+
+/// A name that the fleet does not have makes members refused: that is said before a failover needs them.
+pub(crate) fn warn_of_strangers(database: &Database, fleet: &Fleet) {
+    let name = &database.name;
+    if class(database, fleet).is_none() {
+        let class = database.class.as_deref().unwrap_or_default();
+        tracing::error!("database {name}: the fleet has no class `{class}`, so that no member may become primary");
+    }
+    for member in database.members.iter().filter(|m| m.region.as_ref().and_then(|r| fleet.region(r)).is_none()) {
+        tracing::error!(
+            "database {name}: the fleet has no region for {}, so that it cannot become primary",
+            member.name
+        );
+    }
+}
+
+fn class(database: &Database, fleet: &Fleet) -> Option<ClassIx> {
+    let wanted = database.class.as_deref()?;
+    (0..fleet.classes.len()).map(ClassIx::from).find(|class| fleet.class_name(*class) == wanted)
+}
+
+/// What the newest picture says of a database.
+pub(crate) fn known_now(database: &Database, model: &Model) -> Known {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let paused = !model.intents.automation.safety.is_on(Wall(i64::try_from(now).unwrap_or(i64::MAX)));
+    let mut known = known(database, &model.fleet, &model.mask, &model.verdicts);
+    for (seen, member) in known.members.iter_mut().zip(&database.members) {
+        let region = member.region.as_ref().and_then(|name| model.fleet.region(name));
+        if seen.health == Health::Unknown && region.is_some_and(|region| is_idle_and_reporting(model, region)) {
+            seen.health = Health::Healthy;
+        }
+    }
+    Known { paused, ..known }
+}
+
+/// A region whose clusters are scaled to zero has nothing to probe, and so no verdict. A report from there shows that it
+/// is alive, so a standby in it stays eligible.
+fn is_idle_and_reporting(model: &Model, region: RegionIx) -> bool {
+    let mut clusters = model.fleet.kubernetes.clusters.iter().zip(&model.pods.clusters);
+    model.verdicts.iter().all(|verdict| verdict.accused != Accused::Region(region))
+        && clusters.any(|(cluster, observed)| cluster.region == region && observed.is_current())
+}
+
+/// What the fleet knows of a database's members.
+pub(crate) fn known(database: &Database, fleet: &Fleet, mask: &Mask, verdicts: &[Verdict]) -> Known {
+    let class = class(database, fleet);
+    let members = database.members.iter().filter_map(|member| {
+        let region = member.region.as_ref().and_then(|name| fleet.region(name));
+        let country = region.map(|region| fleet.regions[region.at()].jurisdiction);
+        let may =
+            |class, region, country| fleet.permits(class, region) && mask.allows(class, country, MoveKind::Safety);
+        Some(Seen {
+            id: member.id,
+            place: country.or_else(|| Jurisdiction::new(NOWHERE).ok())?,
+            permitted: class.zip(region).zip(country).is_some_and(|((class, region), at)| may(class, region, at)),
+            health: region.map_or(Health::Unknown, |region| place(fleet, verdicts, region)),
+            // Where no load is known each member suffices.
+            capacity: database.load.map_or(Some(MilliRps(0)), |_| member.capacity),
+        })
+    });
+    let load = Some(database.load.unwrap_or_default());
+    Known { members: members.collect(), load, ..Known::default() }
+}
+
+/// The verdict on a region, which falls with its provider.
+fn place(fleet: &Fleet, verdicts: &[Verdict], region: RegionIx) -> Health {
+    let on = |of| verdicts.iter().find(|verdict| verdict.accused == of).map(|verdict| verdict.health);
+    let provider = on(Accused::Provider(fleet.provider_of(region)));
+    match provider {
+        Some(Health::Down) => Health::Down,
+        _ => on(Accused::Region(region)).unwrap_or_default(),
+    }
+}

@@ -1,0 +1,138 @@
+//! What a server knows of databases, and what it says of them.
+
+use crate::databases::known::known;
+use crate::databases::risks::{outage, risks};
+use crate::databases::told::line;
+use anyhow::{Context, Result};
+use tidegate_config::{Database, load_databases};
+use tidegate_domain::*;
+use tidegate_failover::Picture;
+use tidegate_failover::core::{Answer, Replica, Runs};
+
+fn file() -> String {
+    let member = |number: u8, region: &str| {
+        format!(
+            "    - {{ name: pg-{number}, number: {number}, region: {region}, agent: \"http://127.0.0.1:1\", writer: \"a:1\", replication: \"a:2\" }}\n"
+        )
+    };
+    let members = member(0, "aws/eu-central-1") + &member(1, "aws/us-east-1") + &member(2, "aws/nowhere");
+    format!(
+        "apiVersion: tidegate/v1\nkind: Database\nname: payroll\nspec:\n  writesWaitFor: 1\n  class: payroll/eu\n  members:\n{members}"
+    )
+}
+
+fn database() -> Result<Database> {
+    let dir = tempfile::tempdir()?;
+    std::fs::write(dir.path().join("payroll.yaml"), file())?;
+    let [database]: [Database; 1] = load_databases(dir.path())
+        .map_err(|faults| anyhow::anyhow!("{faults}"))?
+        .try_into()
+        .ok()
+        .context("one database")?;
+    Ok(database)
+}
+
+#[test]
+fn a_blocked_database_tells_every_reason_and_what_lifts_it() -> Result<()> {
+    let [a, b, c] = [0, 1, 2].map(MemberId);
+    let of = |refusals: &[Refusal]| refusals.to_vec();
+    let unwell = Refusal::Unwell(Health::Down);
+    let why = Obstacle::NoCandidate(vec![(a, of(&[unwell])), (b, of(&[Refusal::Silent, Refusal::CapacityUnknown]))]);
+    let position = Position { timeline: 1, lsn: Lsn(0x300_0148) };
+    let stamp = Stamp { incarnation: Incarnation(1), epoch: Epoch(4) };
+    let members: Members = [a, b, c].into_iter().collect();
+    let record = Record {
+        stamp,
+        phase: Phase::Blocked(why),
+        primary: Some(a),
+        tried: Members::NONE,
+        roster: Roster { members, acknowledged: Members::only(a), leaving: Members::NONE },
+        sample: Some(Sample { position, system: 7, taken: Wall(10_000) }),
+        sync: SyncMode::default(),
+        fenced_by: FencedBy::Lease,
+        glass: None,
+        heir: None,
+        choice: None,
+        peak_rate: 0,
+    };
+    let replica =
+        Replica { system: 7, timeline: 1, received: Some(Lsn(9)), replayed: None, heartbeat: Some(Wall(9_000)) };
+    let (asked, heard) = (Mono(0), Mono(0));
+    let answer = Answer { asked, heard, seen: stamp, promised: false, leased: false, runs: Runs::Standby(replica) };
+    let picture = Picture {
+        record: Some(record),
+        alive: Some(Wall(10_500)),
+        members: [(b, (Health::Healthy, Some(answer)))].into(),
+        ..Picture::default()
+    };
+    let alarm = outage(&database()?, &picture).context("an alarm")?;
+    assert!(alarm.starts_with("database payroll is BLOCKED, nobody takes writes: pg-0 is down;"), "{alarm}");
+    let told = line(&database()?, &picture);
+    assert_eq!((told.phase.as_str(), told.epoch, told.primary.as_deref()), ("blocked", 4, Some("pg-0")));
+    let reasons: Vec<_> =
+        told.obstacles.iter().map(|o| (o.member.as_deref(), o.why.as_str(), o.lift.as_str())).collect();
+    assert_eq!(reasons[0], (Some("pg-0"), "is down", "the probers see it serve"));
+    assert_eq!((reasons[1].0, reasons[2].0, reasons.len()), (Some("pg-1"), Some("pg-1"), 3));
+    assert_eq!(told.lifted_by, ["pg-0: the probers see it serve"]);
+    let standby = &told.members[1];
+    assert_eq!((standby.runs.as_str(), standby.lag_ms, standby.counted), ("standby", Some(1500), false));
+    assert_eq!(standby.position.as_deref(), Some("0/9 on timeline 1"));
+    assert_eq!((told.members[2].runs.as_str(), told.members[2].heard_ms), ("unheard", None));
+    let page = crate::databases::metrics::page(&[(database()?.into(), picture.clone())])?;
+    assert!(page.contains("tidegate_databases_down 1"), "{page}");
+    assert!(page.contains("tidegate_databases_lag_seconds{database=\"payroll\",member=\"pg-1\"} 1.5"), "{page}");
+
+    let record = picture.record.clone().map(|record| Record { phase: Phase::Steady, ..record });
+    let picture = Picture { record, outlook: vec![(b, vec![unwell])], ..picture };
+    assert_eq!(outage(&database()?, &picture), None);
+    let risks = risks(&database()?, &picture).join("; ");
+    assert!(risks.starts_with("nobody could follow its primary; synchronous replication is not in force"), "{risks}");
+    Ok(())
+}
+
+#[test]
+fn the_fleet_says_where_a_primary_may_be_and_how_its_place_is() -> Result<()> {
+    let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
+    let (mut database, fleet) = (database()?, loaded.map_err(|faults| anyhow::anyhow!("{faults}"))?.fleet);
+    let answers = fleet.regions.iter().flat_map(|region| {
+        let allow = |class| ((ClassIx::from(class), region.jurisdiction, MoveKind::Safety), true);
+        (0..fleet.classes.len()).map(allow)
+    });
+    let answers = answers.map(|(key, allow)| (key, PolicyAnswer { allow, reason: String::new() })).collect();
+    let mask = Mask { answers, ..Mask::default() };
+    let verdict = |accused, health| Verdict {
+        accused,
+        health,
+        since: Mono(0),
+        electorate: 8,
+        eligible: 8,
+        agreeing: 8,
+        agreeing_providers: 4,
+        votes: Vec::new(),
+    };
+    let mut verdicts: Vec<Verdict> =
+        (0..fleet.regions.len()).map(|i| verdict(Accused::Region(RegionIx::from(i)), Health::Healthy)).collect();
+    let of = |database: &Database, mask: &Mask, verdicts: &[Verdict]| -> Vec<(bool, Health)> {
+        known(database, &fleet, mask, verdicts).members.iter().map(|seen| (seen.permitted, seen.health)).collect()
+    };
+    let (well, unknown) = (Health::Healthy, Health::Unknown);
+    assert_eq!(of(&database, &mask, &verdicts), [(true, well), (false, well), (false, unknown)]);
+    assert!(!of(&database, &Mask::default(), &verdicts)[0].0, "policy did not answer");
+    // A provider takes its regions along.
+    let region = fleet.region(&RegionName::new("aws/eu-central-1")?).context("a region")?;
+    verdicts.push(verdict(Accused::Provider(fleet.provider_of(region)), Health::Down));
+    assert_eq!(of(&database, &mask, &verdicts)[0], (true, Health::Down));
+    database.class = Some("payroll/none".to_owned());
+    assert!(of(&database, &mask, &verdicts).iter().all(|(permitted, _)| !permitted));
+    Ok(())
+}
+
+#[test]
+fn every_reason_has_its_runbook() {
+    let pages: Vec<&str> = include_str!("told.rs").split('"').filter(|word| word.starts_with("blocked-")).collect();
+    assert!(pages.len() >= 10, "{pages:?}");
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbooks");
+    for page in pages {
+        assert!(folder.join(page).with_extension("md").is_file(), "{page}");
+    }
+}

@@ -1,0 +1,98 @@
+//! One report of a failover: its steps, and what happened to the traffic of its places meanwhile, in the journal's order.
+//!
+//! Owns the choice of entries. Refuses to keep anything itself: the journal is the one history, whichever server wrote it.
+
+use std::collections::BTreeSet;
+use tidegate_api::EventLine;
+use tidegate_config::Database;
+use tidegate_domain::MoveKind;
+
+/// A verdict or a move of traffic belongs to a failover if it is at most so far from its beginning, in milliseconds.
+const NEAR_MS: u64 = 30_000;
+
+/// The newest failover of `database` among `events`, oldest entry first; empty if none begins there.
+pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLine> {
+    let steps = steps(database, events);
+    let Some(first) = steps.first() else { return Vec::new() };
+    let near = || events.iter().filter(|event| event.at_ms.abs_diff(first.at_ms) <= NEAR_MS);
+    let regions: Vec<String> = database.members.iter().filter_map(|m| Some(m.region.as_ref()?.to_string())).collect();
+    let holds_a_member = |place: &str| regions.iter().any(|r| r == place || r.split('/').next() == Some(place));
+    let fell = |e: &&EventLine| e.kind == "verdict" && holds_a_member(&e.about) && e.text.contains(" to down (");
+    let verdicts: Vec<&EventLine> = near().filter(fell).collect();
+    // Endpoints may fail, and traffic leave them, a cycle before their place is found down.
+    let is_safety = |e: &&EventLine| e.kind == "decision" && e.text.starts_with(MoveKind::Safety.word());
+    let moves = near().filter(is_safety).filter(|_| !verdicts.is_empty());
+    let decisions: BTreeSet<u64> = moves.chain(verdicts.iter().copied()).filter_map(|e| e.decision).collect();
+    let traffic = near().filter(|e| {
+        matches!(e.kind.as_str(), "decision" | "acked" | "nacked")
+            && e.decision.is_some_and(|id| decisions.contains(&id))
+    });
+    let chosen: Vec<&EventLine> = traffic.chain(verdicts).chain(steps.iter().copied()).collect();
+    events.iter().filter(|event| chosen.contains(event)).cloned().collect()
+}
+
+/// From the order or the fence with which writes ended to the first STEADY after it. A candidate that did not come begins nothing new.
+fn steps<'a>(database: &Database, events: &'a [EventLine]) -> Vec<&'a EventLine> {
+    let about = format!("database {}", database.name);
+    let is_order = |e: &EventLine| e.kind == "promotion" && e.about == database.name.as_str();
+    let is =
+        |e: &EventLine, words: &[&str]| words.iter().any(|word| e.text.starts_with(&format!("{about} is {word} ")));
+    let all: Vec<&EventLine> = events.iter().filter(|e| e.about == about || is_order(e)).collect();
+    let Some(fenced) = all.iter().rposition(|e| is(e, &["fencing"])) else { return Vec::new() };
+    let unserved = |e: &EventLine| {
+        let asked = is_order(e) && e.at_ms.abs_diff(all[fenced].at_ms) <= NEAR_MS;
+        asked || is(e, &["fencing", "unrouted", "promoting", "blocked"])
+    };
+    let begin = all[..fenced].iter().rposition(|e| !unserved(e)).map_or(0, |served| served + 1);
+    let end = all[fenced..].iter().position(|e| is(e, &["steady"])).map_or(all.len(), |steady| fenced + steady + 1);
+    all[begin..end].to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::databases::routes::tests::database;
+
+    #[test]
+    fn it_holds_the_newest_failover_and_the_traffic_of_its_place_and_nothing_else() {
+        let step =
+            |wanted, second, word| (wanted, second, "finding", "database payroll", None, format!("is {word} (…)"));
+        let down = |wanted, second, place, id| {
+            (wanted, second, "verdict", place, Some(id), "went from healthy to down (…)".into())
+        };
+        let of = |wanted, second, kind, id| (wanted, second, kind, "generation 9", Some(id), String::new());
+        let story = [
+            down(false, 0, "aws", 1),
+            step(false, 1, "fencing"),
+            step(false, 9, "steady"),
+            step(true, 100, "fencing"),
+            down(true, 101, "aws", 2),
+            of(true, 101, "decision", 2),
+            of(true, 101, "acked", 2),
+            down(false, 102, "oracle", 3),
+            of(false, 102, "decision", 3),
+            step(true, 105, "promoting"),
+            step(true, 135, "fencing"),
+            step(true, 141, "routed"),
+            step(true, 142, "steady"),
+            step(false, 150, "rebuilding"),
+        ];
+        let (mut events, mut expected) = (Vec::new(), Vec::new());
+        for (sequence, (wanted, second, kind, about, decision, text)) in (1..).zip(story) {
+            let (kind, text, about) = (kind.to_owned(), format!("{about} {text}"), about.to_owned());
+            events.push(EventLine {
+                sequence,
+                at_ms: second * 1000,
+                mono_ns: 0,
+                kind,
+                decision,
+                about,
+                by: None,
+                text,
+            });
+            expected.extend(wanted.then_some(sequence));
+        }
+        assert_eq!(timeline(&database(), &events).iter().map(|e| e.sequence).collect::<Vec<_>>(), expected);
+        assert_eq!(timeline(&database(), &events[..1]), []);
+    }
+}
