@@ -5,8 +5,7 @@ use crate::link::Link;
 use crate::metrics::{self, Metrics, Status};
 use crate::reconcile::Reconciler;
 use anyhow::{Context, anyhow};
-use clap::{Parser, ValueEnum};
-use std::io::IsTerminal;
+use clap::Parser;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,11 +13,11 @@ use std::sync::Arc;
 use tidegate_domain::Name;
 use tidegate_identity::{Access, Identity, Part, may_call};
 use tidegate_kubernetes::Client;
+use tidegate_process::log::LogFormat;
+use tidegate_process::shutdown_signal;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tracing_subscriber::EnvFilter;
 
 /// Reports a Kubernetes cluster's workloads to Tidegate's servers, and scales them as the leader decides.
 #[derive(Debug, Parser)]
@@ -42,17 +41,11 @@ struct Cli {
     /// Allow plain text to servers on other machines.
     #[arg(long)]
     insecure_plaintext: bool,
-    /// Format of the log. TIDEGATE_LOG sets its level.
+    /// Format of the log. TIDEGATE_LOG or RUST_LOG sets its level.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
     #[command(flatten)]
     tls: Access,
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum LogFormat {
-    Text,
-    Json,
 }
 
 /// Runs the agent. The exit code is 0 after SIGTERM or SIGINT, and 1 after an error.
@@ -60,12 +53,7 @@ enum LogFormat {
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
     // kube-rs logs every failed request, which is one per second and watch while the API is down.
-    let filter = EnvFilter::try_from_env("TIDEGATE_LOG").unwrap_or_else(|_| EnvFilter::new("info,kube_client=off"));
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    match cli.log_format {
-        LogFormat::Text => log.with_ansi(std::io::stderr().is_terminal()).init(),
-        LogFormat::Json => log.json().init(),
-    }
+    tidegate_process::log::init(cli.log_format, "info,kube_client=off");
     // Two threads, so that parsing a large list does not delay heartbeats.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let result = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
@@ -84,7 +72,7 @@ pub fn main() -> ExitCode {
 }
 
 async fn run(cli: Cli) -> anyhow::Result<()> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let shutdown = shutdown_signal()?;
     let identity = Identity::open(&cli.tls, Part::Cluster, Some(cli.cluster.as_str()))?;
     let check = |url: &String| may_call(&format!("--server {url}"), url, identity.is_some(), cli.insecure_plaintext);
     let servers = cli.server.iter().map(check).collect::<Result<Vec<_>, _>>()?;
@@ -121,8 +109,7 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
     tasks.spawn(client.clone().monitor());
     tasks.spawn(Reconciler::new(client, metrics).run(desired.subscribe(), publish));
     let result = tokio::select! {
-        _ = terminate.recv() => Ok(()),
-        _ = interrupt.recv() => Ok(()),
+        () = shutdown => Ok(()),
         ended = tasks.join_next() => Err(anyhow!("a task ended unexpectedly: {ended:?}")),
     };
     tasks.shutdown().await;

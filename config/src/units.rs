@@ -18,7 +18,7 @@ const CARBON: Expected = "an intensity such as `350 g/kWh`, up to `2500 g/kWh`";
 const DAY: Expected = "a day such as `2026-09-20`";
 
 /// Longest time that can be meant.
-const DURATION_MAX_MS: u128 = 3660 * 24 * 3_600_000;
+const DURATION_MAX_MS: u64 = 3660 * 24 * 3_600_000;
 /// Largest load that can be meant: 10⁹ requests per second.
 const LOAD_MAX_MILLI: u128 = 1_000_000_000_000;
 /// Largest amount that can be meant: 10⁹ $.
@@ -39,24 +39,7 @@ fn fixed(text: &str, decimals: u32) -> Option<u128> {
 
 /// `500ms`, `1.5s`, `30min`, `2h`, `7d`.
 pub(crate) fn duration(text: &str) -> Result<Millis, Expected> {
-    let text = text.trim();
-    let at = text.find(|c: char| c.is_ascii_alphabetic()).ok_or(DURATION)?;
-    let (number, unit) = (text[..at].trim_end(), &text[at..]);
-    let scale: u128 = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "min" | "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(DURATION),
-    };
-    // Nine decimals and then an exact division: `0.5min` is a whole number of milliseconds, `0.0005ms` is not.
-    let scaled = fixed(number, 9).ok_or(DURATION)? * scale;
-    let ms = scaled / 1_000_000_000;
-    if !scaled.is_multiple_of(1_000_000_000) || ms > DURATION_MAX_MS {
-        return Err(DURATION);
-    }
-    u64::try_from(ms).map(Millis).map_err(|_| DURATION)
+    tidegate_process::duration::parse_millis(text).ok().filter(|ms| *ms <= DURATION_MAX_MS).map(Millis).ok_or(DURATION)
 }
 
 /// As [`duration`], and `none` for no limit, which the domain writes as 0.

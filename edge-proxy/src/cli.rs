@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tidegate_identity::{Access, may_call};
+use tidegate_process::duration::{self, DurationError};
+use tidegate_process::log::LogFormat;
 
 /// Tidegate's edge proxy: takes requests and sends them where the control plane wants them.
 #[derive(Debug, Clone, clap::Parser)]
@@ -55,15 +57,6 @@ pub struct Args {
     pub drain_grace: Duration,
 }
 
-/// How the log is written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum LogFormat {
-    /// Lines for people.
-    Text,
-    /// A JSON object per line.
-    Json,
-}
-
 impl Args {
     /// Checks what the single values cannot tell.
     ///
@@ -104,15 +97,9 @@ fn listen_override(text: &str) -> anyhow::Result<(String, SocketAddr)> {
     Ok((name.to_owned(), address.parse().with_context(|| format!("`{address}` is not an address and a port"))?))
 }
 
-fn duration(text: &str) -> anyhow::Result<Duration> {
-    let (number, scale) = match text {
-        t if t.ends_with("ms") => (&t[..t.len() - 2], 1),
-        t if t.ends_with('s') => (&t[..t.len() - 1], 1_000),
-        t if t.ends_with('m') => (&t[..t.len() - 1], 60_000),
-        t => (t, 1_000),
-    };
-    let number: u64 = number.trim().parse().with_context(|| format!("`{text}` is not a duration like 30s"))?;
-    Ok(Duration::from_millis(number.saturating_mul(scale)))
+/// A number without a unit means seconds.
+fn duration(text: &str) -> Result<Duration, DurationError> {
+    text.trim().parse().map(Duration::from_secs).or_else(|_| duration::parse(text))
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ mod state;
 mod tests;
 mod upstream;
 
-pub use cli::{Args, LogFormat};
+pub use cli::Args;
 
 use anyhow::Context;
 use listen::Listeners;

@@ -1,9 +1,8 @@
 //! The program: command line, log, runtime, signals. Owns nothing else.
 
 use clap::Parser;
-use edge_proxy::{Args, Edge, LogFormat};
-use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
+use edge_proxy::{Args, Edge};
+use tidegate_process::shutdown_signal;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -11,12 +10,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     args.check()?;
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info,pingora=error"));
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    match args.log_format {
-        LogFormat::Text => log.init(),
-        LogFormat::Json => log.json().init(),
-    }
+    tidegate_process::log::init(args.log_format, "info,pingora=error");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(args.threads()).enable_all().build()?;
     let done = runtime.block_on(run(&args));
     // Requests that outlived the grace are cut here.
@@ -25,13 +19,9 @@ fn main() -> anyhow::Result<()> {
 }
 
 async fn run(args: &Args) -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let shutdown = shutdown_signal()?;
     let edge = Edge::start(args).await?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
+    shutdown.await;
     tracing::info!(grace = ?args.drain_grace, "draining");
     if edge.shutdown(args.drain_grace).await {
         tracing::info!("every request finished");

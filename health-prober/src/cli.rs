@@ -9,7 +9,7 @@ use crate::metrics::{self, Metrics};
 use crate::probe::connectors;
 use crate::targets;
 use anyhow::{Context, bail};
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,8 +20,9 @@ use tidegate_detector::gossip::{GossipOutput, KeyFile, Role, next_start};
 use tidegate_detector::probe::{List, Tuning};
 use tidegate_domain::{Millis, Name};
 use tidegate_identity::{Access, Identity, Part};
+use tidegate_process::log::LogFormat;
+use tidegate_process::shutdown_signal;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -81,12 +82,6 @@ struct Run {
     log_format: LogFormat,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum LogFormat {
-    Text,
-    Json,
-}
-
 #[derive(Debug, Subcommand)]
 enum Other {
     /// Measures start lateness and CPU against targets on loopback.
@@ -134,15 +129,6 @@ pub fn main() -> ExitCode {
             eprintln!("health-prober: {error:#}");
             ExitCode::FAILURE
         }
-    }
-}
-
-fn log(format: LogFormat) {
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    match format {
-        LogFormat::Text => log.with_ansi(false).init(),
-        LogFormat::Json => log.json().init(),
     }
 }
 
@@ -202,19 +188,18 @@ fn lists(run: &Run, identity: Option<&Arc<Identity>>) -> anyhow::Result<(Lists, 
 }
 
 async fn serve(run: Run, tls: Access) -> anyhow::Result<()> {
-    log(run.log_format);
+    tidegate_process::log::init(run.log_format, "info");
     if let Some(folder) = &run.state_dir {
         std::fs::create_dir_all(folder).with_context(|| format!("--state-dir {}", folder.display()))?;
     }
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut shutdown = std::pin::pin!(shutdown_signal()?);
     // A vantage probes and gossips on whatever lies in its files.
     let identity = Identity::open_or_wait(&tls, Part::Prober, Some(run.name.as_str()))?;
     let (list_out, servers) = lists(&run, identity.as_ref())?;
     if let Some(token) = &run.join_token {
         tokio::select! {
             let_in = join::keyring(&run.keyring, token, &run.name, &servers) => let_in?,
-            _ = terminate.recv() => return Ok(()),
-            _ = interrupt.recv() => return Ok(()),
+            () = &mut shutdown => return Ok(()),
         }
     }
     let clock = Clock::start();
@@ -244,8 +229,7 @@ async fn serve(run: Run, tls: Access) -> anyhow::Result<()> {
     follow_servers(run, servers, list_out, &mut services);
     let ended = loop {
         tokio::select! {
-            _ = terminate.recv() => break Ok(()),
-            _ = interrupt.recv() => break Ok(()),
+            () = &mut shutdown => break Ok(()),
             Some(output) = outputs.recv() => tell(&output),
             _ = gossip.join_next() => break Err(anyhow::anyhow!("the gossip ended by itself")),
             Some(ended) = services.join_next() => {

@@ -8,7 +8,6 @@ use crate::targets;
 use anyhow::{Context, bail, ensure};
 use backon::BackoffBuilder;
 use ring::rand::{SecureRandom, SystemRandom};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 use tidegate_detector::gossip::join::{Joining, NONCE_BYTES};
@@ -49,9 +48,7 @@ pub(crate) async fn keyring(
 
 fn joining(file: &Path, vantage: &Name) -> anyhow::Result<Joining> {
     let shown = file.display();
-    let mode = std::fs::metadata(file).with_context(|| format!("--join-token {shown}"))?.permissions().mode();
-    ensure!(mode & 0o077 == 0, "--join-token {shown} can be read by others: chmod 600 {shown}");
-    let token = std::fs::read_to_string(file).with_context(|| format!("--join-token {shown}"))?;
+    let token = tidegate_process::secret::read(file).map_err(|error| anyhow::anyhow!("--join-token {error}"))?;
     let mut nonce = [0; NONCE_BYTES];
     SystemRandom::new().fill(&mut nonce).ok().context("the system gives no randomness")?;
     Joining::new(&token, vantage, nonce).with_context(|| format!("--join-token {shown}"))

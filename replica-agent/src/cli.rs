@@ -3,13 +3,14 @@
 use crate::guard::{Cluster, Watchman, exec};
 use crate::{epoch_trigger, found, serve};
 use anyhow::Context;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use tidegate_identity::Access;
+use tidegate_process::log::LogFormat;
+use tidegate_process::shutdown_signal;
 use tokio::net::UnixListener;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Stands beside one PostgreSQL of a replicated database: lets clients in while it may serve them, and stops it when it may not.
 #[derive(Debug, Parser)]
@@ -20,12 +21,6 @@ struct Cli {
     /// Form of the log.
     #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum LogFormat {
-    Text,
-    Json,
 }
 
 #[derive(Debug, Subcommand)]
@@ -155,12 +150,12 @@ pub(crate) struct Found {
 #[must_use]
 pub fn main() -> ExitCode {
     let Cli { verb, log_format } = Cli::parse();
-    log(log_format);
+    tidegate_process::log::init(log_format, "info");
     // One thread, the first: PostgreSQL ends with the thread that started it, and the gate has threads of its own.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let done = runtime.map_err(anyhow::Error::from).and_then(|runtime| match verb {
         Verb::Guard(owned) => runtime.block_on(guard(owned)),
-        Verb::Run(run) => runtime.block_on(async { serve::serve(*run, stopped()?).await }),
+        Verb::Run(run) => runtime.block_on(async { serve::serve(*run, shutdown_signal()?).await }),
         Verb::Found(found) => runtime.block_on(found::found(found)),
         Verb::EpochTrigger(flags) => runtime.block_on(epoch_trigger::install(flags)),
         Verb::Exec { guard, program, args } => {
@@ -176,26 +171,6 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn log(format: LogFormat) {
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    match format {
-        LogFormat::Text => log.with_ansi(false).init(),
-        LogFormat::Json => log.json().init(),
-    }
-}
-
-/// Ends at SIGTERM or SIGINT.
-fn stopped() -> anyhow::Result<impl Future<Output = ()>> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
-}
-
 /// Listens at a socket whose folder lets nobody else in.
 fn bind(socket: &Path) -> anyhow::Result<UnixListener> {
     match std::fs::remove_file(socket) {
@@ -206,7 +181,7 @@ fn bind(socket: &Path) -> anyhow::Result<UnixListener> {
 }
 
 async fn guard(owned: Owned) -> anyhow::Result<()> {
-    let until = stopped()?;
+    let until = shutdown_signal()?;
     let agents = bind(&owned.guard())?;
     let own = PathBuf::from("/proc/self/exe");
     let Owned { data, bin, run } = owned;

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use tidegate_api::AcceptedLoss;
 use tidegate_identity::authority::{AUTHORITY_DAYS, DAYS};
 use tidegate_identity::{Access, Part};
+use tidegate_process::duration::DurationError;
+pub(crate) use tidegate_process::duration::parse_millis as duration_ms;
 
 #[derive(Debug, Parser)]
 #[command(
@@ -267,7 +269,7 @@ pub(crate) struct Promote {
     pub(crate) destroyed: Vec<String>,
 }
 
-fn accepted_loss(text: &str) -> Result<AcceptedLoss, String> {
+fn accepted_loss(text: &str) -> Result<AcceptedLoss, DurationError> {
     if text == "unknown" { Ok(AcceptedLoss::Unknown) } else { duration_ms(text).map(AcceptedLoss::UpToMs) }
 }
 
@@ -551,22 +553,6 @@ pub(crate) struct PkiIssue {
     pub(crate) out: Option<PathBuf>,
 }
 
-/// `500ms`, `90s`, `30m`, `2h`, `1d` in milliseconds.
-pub(crate) fn duration_ms(text: &str) -> Result<u64, String> {
-    let bad = || format!("`{text}` is not a duration: write 500ms, 90s, 30m, 2h or 1d");
-    let split = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(bad)?;
-    let (number, unit) = text.split_at(split);
-    let factor = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(bad()),
-    };
-    number.parse::<u64>().ok().and_then(|n| n.checked_mul(factor)).ok_or_else(bad)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -575,14 +561,5 @@ mod tests {
     #[test]
     fn the_tree_is_sound() {
         Cli::command().debug_assert();
-    }
-    #[test]
-    fn durations() {
-        for (text, ms) in [("500ms", 500), ("90s", 90_000), ("2h", 7_200_000), ("1d", 86_400_000)] {
-            assert_eq!(duration_ms(text), Ok(ms));
-        }
-        for bad in ["", "5", "h", "2w", "-1s", "1.5h"] {
-            assert!(duration_ms(bad).is_err(), "{bad}");
-        }
     }
 }

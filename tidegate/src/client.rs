@@ -9,11 +9,11 @@ use reqwest::redirect::Policy;
 use reqwest::{RequestBuilder, Response, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 use tidegate_api::{ApiError, Code, EventLine};
 use tidegate_identity::{Identity, explained, is_near, refuse_plain_text, told, whole};
+use tidegate_process::secret::{self, SecretError};
 use tokio::time::timeout;
 
 /// A read that a server takes and does not begin to answer within this time is put to the next one.
@@ -229,12 +229,14 @@ fn onward<'a>(servers: &'a [String], follower: &str, driver: &'a str) -> Result<
 /// The text of a file that only its owner may read. Errors call it `what`, and say that `flag` names it.
 pub(crate) fn read_secret(path: &Path, what: &str, flag: &str) -> Result<String, Failure> {
     let shown = path.display();
-    let meta = std::fs::metadata(path)
-        .map_err(|e| Failure::usage(format!("{what} {shown}: {e}"), format!("name it with {flag}")))?;
-    if meta.permissions().mode() & 0o077 != 0 {
-        return Err(Failure::usage(format!("{what} {shown} can be read by others"), format!("chmod 600 {shown}")));
-    }
-    let text = std::fs::read_to_string(path).map_err(|e| Failure::usage(format!("{what} {shown}: {e}"), ""))?;
+    let text = secret::read(path).map_err(|error| match error {
+        SecretError::Unreadable { error, .. } => {
+            Failure::usage(format!("{what} {shown}: {error}"), format!("name it with {flag}"))
+        }
+        SecretError::Exposed { .. } => {
+            Failure::usage(format!("{what} {shown} can be read by others"), format!("chmod 600 {shown}"))
+        }
+    })?;
     Ok(text.trim().to_owned())
 }
 

@@ -2,12 +2,13 @@
 
 use crate::cluster::Me;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{Parser, Subcommand};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_api::tokens::Role;
 use tidegate_identity::{Access, Identity};
+use tidegate_process::log::LogFormat;
 
 #[derive(Debug, Parser)]
 #[command(name = "xds-server", version, about = "Decides and publishes where traffic goes")]
@@ -108,12 +109,6 @@ pub(crate) struct Serve {
     pub(crate) shutdown_spread_ms: u64,
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum LogFormat {
-    Text,
-    Json,
 }
 
 impl Serve {

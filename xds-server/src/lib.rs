@@ -22,9 +22,8 @@ mod start;
 
 use anyhow::{Context, Result};
 use clap::Parser;
-use flags::{Cli, LogFormat, Verb};
+use flags::{Cli, Verb};
 use ring::rand::{SecureRandom, SystemRandom};
-use std::io::IsTerminal;
 use tidegate_api::tokens;
 use tidegate_domain::Millis;
 
@@ -52,25 +51,13 @@ pub fn main() -> Result<()> {
             Ok(())
         }
         None => {
-            log_to_stderr(cli.serve.log_format);
+            tidegate_process::log::init(cli.serve.log_format, "info");
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
             match cli.serve.restore.clone() {
                 Some(backup) => runtime.block_on(start::restore(cli.serve, backup)),
                 None => runtime.block_on(run::serve(cli.serve)),
             }
         }
-    }
-}
-
-fn log_to_stderr(format: LogFormat) {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("TIDEGATE_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info"));
-    // A log file or a journal has no use for colours.
-    let colours = std::io::stderr().is_terminal();
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours).with_writer(std::io::stderr);
-    match format {
-        LogFormat::Text => log.init(),
-        LogFormat::Json => log.json().init(),
     }
 }
 

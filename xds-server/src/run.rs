@@ -100,7 +100,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let ended = tokio::select! {
         ended = the_loop.run(input_in, load_in) => ended,
         Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a part of the server ended")),
-        () = signalled() => Ok(()),
+        () = tidegate_process::shutdown_signal()? => Ok(()),
     };
     tracing::info!("ending: edges are sent away, spread over {} ms", app.flags.shutdown_spread_ms);
     peers::resign(Arc::clone(&app)).await;
@@ -141,16 +141,6 @@ async fn have_gone(engine: &Engine, limit: Duration) {
     };
     if tokio::time::timeout(limit, gone).await.is_err() {
         tracing::warn!(left = engine.connected(), "some edges did not go");
-    }
-}
-
-async fn signalled() {
-    use tokio::signal::unix::{SignalKind, signal};
-    let (term, int) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()));
-    let (Ok(mut term), Ok(mut int)) = (term, int) else { return std::future::pending().await };
-    tokio::select! {
-        _ = term.recv() => {}
-        _ = int.recv() => {}
     }
 }
 

@@ -104,7 +104,7 @@ pub(crate) async fn restore(flags: Serve, backup: PathBuf) -> Result<()> {
 
 /// Reads a token file whose mode lets nobody else in.
 pub(crate) fn tokens(path: &Path) -> Result<Tokens> {
-    let text = tidegate_identity::secret(path).context("the token file cannot be used")?;
+    let text = tidegate_process::secret::read(path).context("the token file cannot be used")?;
     Tokens::parse(&text).map_err(|fault| anyhow::anyhow!("token file {}: {fault}", path.display()))
 }
 

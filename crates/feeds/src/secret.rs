@@ -2,19 +2,19 @@
 
 use crate::trouble::{Cause, Trouble};
 use reqwest::header::HeaderValue;
-use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use tidegate_process::secret::{self, SecretError};
 
 pub(crate) fn read(path: &Path) -> Result<String, Trouble> {
     let shown = path.display();
-    let unread = |e| Cause::Key.says(format!("{shown} cannot be read ({e})"), "put the key there, with mode 600");
-    let file = std::fs::File::open(path).map_err(unread)?;
-    if file.metadata().map_err(unread)?.permissions().mode() & 0o077 != 0 {
-        return Err(Cause::Key.says(format!("{shown} can be read by others"), format!("chmod 600 {shown}")));
-    }
-    let mut text = String::new();
-    file.take(1 << 16).read_to_string(&mut text).map_err(unread)?;
+    let text = secret::read(path).map_err(|error| match error {
+        SecretError::Unreadable { error: e, .. } => {
+            Cause::Key.says(format!("{shown} cannot be read ({e})"), "put the key there, with mode 600")
+        }
+        SecretError::Exposed { .. } => {
+            Cause::Key.says(format!("{shown} can be read by others"), format!("chmod 600 {shown}"))
+        }
+    })?;
     match text.trim() {
         "" => Err(Cause::Key.says(format!("{shown} is empty"), "put the key there")),
         key => Ok(key.to_owned()),

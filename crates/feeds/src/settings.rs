@@ -442,7 +442,8 @@ fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
 }
 
 fn span(text: &str) -> Result<Duration, String> {
-    with_unit(text, &[("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)])
+    tidegate_process::duration::parse_millis(text)
+        .ok()
         .filter(|ms| (200..=31 * 86_400_000).contains(ms))
         .map(Duration::from_millis)
         .ok_or(format!("`{text}` is no time from 200ms to 31d: write it as 30s, 5m or 2h"))

@@ -2,9 +2,8 @@
 
 use crate::Fault;
 use crate::who::{Mapped, Part};
-use nix::unistd::{Gid, getegid, getgroups};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use tidegate_process::secret;
 
 /// What a program speaks TLS with. All files are PEM, and are read again when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -69,7 +68,7 @@ impl Access {
         let ca = self.tls_ca.as_deref().unwrap_or(Path::new(""));
         let own = match (&self.tls_cert, self.key()) {
             (Some(cert), Some(key)) => {
-                let secret = secret(key)?;
+                let secret = secret::read(key)?;
                 Some((if key == cert { secret.clone() } else { open(cert)? }, secret))
             }
             _ => None,
@@ -80,28 +79,4 @@ impl Access {
 
 fn open(path: &Path) -> Result<String, Fault> {
     std::fs::read_to_string(path).map_err(|e| Fault(format!("{} cannot be read: {e}", path.display())))
-}
-
-/// Whether only the owner has access. As in PostgreSQL, a file of root may also be readable by its group, if this
-/// process belongs to that: Kubernetes mounts Secrets that way for a pod with `fsGroup`.
-pub(crate) fn is_private(mode: u32, owned_by_root: bool, in_own_group: bool) -> bool {
-    let forbidden = if owned_by_root && in_own_group { 0o037 } else { 0o077 };
-    mode & forbidden == 0
-}
-
-fn is_own_group(group: Gid) -> bool {
-    group == getegid() || getgroups().is_ok_and(|groups| groups.contains(&group))
-}
-
-/// Reads a file that only its owner can access, or that root shares read-only with a group of this process.
-///
-/// # Errors
-/// [`Fault`] with the file and its mend.
-pub fn secret(path: &Path) -> Result<String, Fault> {
-    let shown = path.display();
-    let about = std::fs::metadata(path).map_err(|e| Fault(format!("{shown} cannot be read: {e}")))?;
-    if !is_private(about.mode(), about.uid() == 0, is_own_group(about.gid().into())) {
-        return Err(Fault(format!("{shown} can be read by others: chmod 600 {shown}")));
-    }
-    open(path)
 }

@@ -5,7 +5,7 @@
 
 use crate::certificate::day;
 use crate::who::{Roles, domain_of};
-use crate::{Certificate, Fault, Who, is_domain, secret};
+use crate::{Certificate, Fault, Who, is_domain};
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -18,6 +18,7 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use tidegate_process::secret;
 use time::OffsetDateTime;
 
 /// The certificates of the authority: every part gets this file.
@@ -145,7 +146,7 @@ impl Authority {
         if !ca.exists() {
             return Err(Fault(format!("{} is not there: `tidegate pki init` makes an authority", ca.display())));
         }
-        let key = KeyPair::from_pem(&secret(&key_file)?)
+        let key = KeyPair::from_pem(&secret::read(&key_file)?)
             .map_err(|e| Fault(format!("{} holds no key that can be used: {e}", key_file.display())))?;
         let broken = |why: &str| Fault(format!("{} {why}: put a copy of both files in place", ca.display()));
         let text = fs::read_to_string(&ca).map_err(|e| broken(&format!("cannot be read ({e})")))?;

@@ -2,10 +2,11 @@
 //!
 //! What cannot be used changes nothing: what was taken before counts, and the log says so once.
 
-use crate::{Fault, secret};
+use crate::Fault;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tidegate_process::secret;
 use tokio::time::MissedTickBehavior;
 
 /// The files are looked at so often.
@@ -58,7 +59,7 @@ struct Followed {
 impl Followed {
     /// Looks once, and gives `take` a text that is new. A fault is given back when it is to be told.
     fn look(&mut self, path: &Path, take: &impl Fn(&str) -> Result<(), String>) -> Option<Fault> {
-        let found = secret(path).and_then(|text| {
+        let found = secret::read(path).map_err(Fault::from).and_then(|text| {
             if self.taken.as_ref() != Some(&text) {
                 take(&text).map_err(|why| Fault(format!("{}, {why}", path.display())))?;
                 self.taken = Some(text);

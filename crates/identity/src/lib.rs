@@ -19,7 +19,7 @@ mod tests;
 mod verify;
 mod who;
 
-pub use access::{Access, secret};
+pub use access::Access;
 pub use call::{connect, connect_to, explained, is_near, may_call, refuse_plain_text, whole};
 pub use certificate::{Certificate, day};
 pub use follow::follow;
@@ -38,5 +38,11 @@ pub struct Fault(String);
 impl Fault {
     pub(crate) fn new(words: &str) -> Self {
         Self(words.to_owned())
+    }
+}
+
+impl From<tidegate_process::secret::SecretError> for Fault {
+    fn from(error: tidegate_process::secret::SecretError) -> Self {
+        Self(error.to_string())
     }
 }

@@ -268,14 +268,6 @@ fn faults_name_the_file_and_the_mend() {
 }
 
 #[test]
-fn group_may_read_a_key_only_if_root_shares_it_with_this_process() {
-    use crate::access::is_private;
-    assert!(is_private(0o600, false, false) && is_private(0o440, true, true) && is_private(0o640, true, true));
-    assert!(!is_private(0o440, false, true) && !is_private(0o440, true, false));
-    assert!([0o660, 0o650, 0o644, 0o602].iter().all(|mode| !is_private(*mode, true, true)));
-}
-
-#[test]
 fn nothing_is_overwritten_and_keys_are_the_owners_alone() {
     let pki = Pki::new();
     let home = pki.dir.path().join("pki");

@@ -2,7 +2,6 @@
 
 use etcd_client::{Certificate, ConnectOptions, Identity, TlsOptions};
 use std::fmt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
@@ -147,19 +146,14 @@ impl Place {
 fn read(path: &Path) -> Result<String, PlaceError> {
     std::fs::read_to_string(path).map_err(|e| PlaceError(format!("{} cannot be read: {e}", path.display())))
 }
-/// Reads a file whose mode lets nobody else in.
 fn secret(path: &Path) -> Result<String, PlaceError> {
-    let shown = path.display();
-    let about = std::fs::metadata(path).map_err(|e| PlaceError(format!("{shown} cannot be read: {e}")))?;
-    if about.permissions().mode() & 0o077 != 0 {
-        return Err(PlaceError(format!("{shown} can be read by others: chmod 600 {shown}")));
-    }
-    read(path)
+    tidegate_process::secret::read(path).map_err(|error| PlaceError(error.to_string()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn places_are_read_and_written() {

@@ -2,7 +2,7 @@
 
 use crate::resources as of;
 use bytes::Bytes;
-use edge_proxy::{Args, Edge, LogFormat};
+use edge_proxy::{Args, Edge};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_identity::Access;
+use tidegate_process::log::LogFormat;
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::lrs::{self, ClusterLoad, LoadConfig, LoadObserver};
 use tidegate_xds::server::{

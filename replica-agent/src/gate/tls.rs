@@ -5,7 +5,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::Path;
 use std::sync::Arc;
-use tidegate_identity::secret;
+use tidegate_process::secret;
 
 /// The largest TLS record that is sent, in bytes. PostgreSQL sends none larger, and its clients count on that: libpq takes so much out of
 /// a record at once, and `pg_basebackup` then waits at the socket, though the rest has long been read from it.
@@ -16,7 +16,7 @@ const RECORD_MAX: usize = 8 * 1024;
 /// # Errors
 /// In words, with the file and the mend.
 pub fn certificate(file: &Path) -> Result<Arc<ServerConfig>, String> {
-    let text = secret(file).map_err(|fault| fault.to_string())?;
+    let text = secret::read(file).map_err(|fault| fault.to_string())?;
     of_pem(&text).map_err(|why| format!("{}: {why}", file.display()))
 }
 

@@ -6,16 +6,15 @@ use crate::pki;
 use crate::process::{Process, envoy, program};
 use crate::until;
 use anyhow::{Context, Result, ensure};
-use std::collections::BTreeSet;
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tempfile::TempDir;
 use tidegate_api::{Edges, Splits, Status};
+pub use tidegate_harness::ports::reserve as free;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 /// Stands share the machine with each other, but not with who holds this for writing: see [`crate::parts::alone`].
@@ -77,34 +76,6 @@ pub struct Stand {
 
 pub(crate) fn ip(c: u8, d: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(127, 0, c, d))
-}
-
-/// A TCP address that is free now.
-///
-/// # Errors
-/// When there is none.
-pub fn free(ip: IpAddr) -> Result<SocketAddr> {
-    unused(|| Ok(TcpListener::bind((ip, 0))?.local_addr()?))
-}
-
-/// Free for datagrams and for connections: the gossip takes both.
-pub(crate) fn free_udp(ip: IpAddr) -> Result<SocketAddr> {
-    unused(|| {
-        let listener = TcpListener::bind((ip, 0))?;
-        Ok(UdpSocket::bind(listener.local_addr()?)?.local_addr()?)
-    })
-}
-
-/// No port is given twice in one process: it is let go of before its user takes it.
-fn unused(found: impl Fn() -> Result<SocketAddr>) -> Result<SocketAddr> {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    for _ in 0..100 {
-        let Ok(address) = found() else { continue };
-        if GIVEN.lock().unwrap_or_else(PoisonError::into_inner).insert(address.port()) {
-            return Ok(address);
-        }
-    }
-    found()
 }
 
 fn program_of(folder: Option<&Path>, name: &str) -> Result<PathBuf> {
@@ -195,13 +166,13 @@ impl Stand {
         let three = if wide { backends("three/c", 67, 2).await? } else { Vec::new() };
         let references = backends("reference", 63, 3).await?;
         let places = if wide { &[64, 64, 65, 65, 68, 68, 66, 66][..] } else { &[64, 65, 66, 66] };
-        let gossip = (1..).zip(places).map(|(i, c)| free_udp(ip(*c, i))).collect::<Result<_>>()?;
+        let gossip = (1..).zip(places).map(|(i, c)| free(ip(*c, i))).collect::<Result<_>>()?;
         let of = |list: &[Backend]| list.iter().map(|b| b.address).collect::<Vec<_>>();
         let listener = free(HOME)?;
         let references_at = of(&references);
         let (one_at, two_at, three_at) = (of(&one), of(&two), of(&three));
         let at = Addresses { one: one_at, two: two_at, three: three_at, gossip, references: references_at, listener };
-        let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free_udp(HOME)?);
+        let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free(HOME)?);
         let prober_metrics = places.iter().map(|_| free(HOME)).collect::<Result<_>>()?;
         fs::create_dir_all(dir.path().join("fleet"))?;
         for (name, text) in at.documents() {
@@ -357,7 +328,7 @@ impl Stand {
     /// # Errors
     /// When it cannot be started.
     pub fn second_server(&self) -> Result<Process> {
-        let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free_udp(HOME)?);
+        let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free(HOME)?);
         let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
         Self::server_process(&program, at, "server-2", [api, xds, gossip], &[])
     }
@@ -367,7 +338,7 @@ impl Stand {
     /// # Errors
     /// When it cannot be started.
     pub fn add_server(&mut self, number: usize) -> Result<()> {
-        let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free_udp(HOME)?);
+        let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free(HOME)?);
         let name = format!("server-{number}");
         pki::add_server(self.dir.path(), &name)?;
         let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
@@ -381,7 +352,7 @@ impl Stand {
     /// # Errors
     /// If it cannot be started.
     pub fn restart_other(&mut self, index: usize) -> Result<()> {
-        let addresses = [self.others[index].api, self.others[index].xds, free_udp(HOME)?];
+        let addresses = [self.others[index].api, self.others[index].xds, free(HOME)?];
         let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
         self.others[index].process =
             Self::server_process(&program, at, &format!("server-{}", index + 2), addresses, &[])?;

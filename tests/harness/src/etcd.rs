@@ -12,7 +12,7 @@ use crate::network::{Network, on_path};
 use crate::process::{Recipe, Running, until};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -261,6 +261,6 @@ impl Etcd {
 fn free(network: &Network, ip: Ipv4Addr, usual: u16) -> Result<SocketAddr> {
     match network {
         Network::Namespaces { .. } => Ok((ip, usual).into()),
-        Network::Loopback { .. } => Ok(TcpListener::bind((ip, 0))?.local_addr()?),
+        Network::Loopback { .. } => crate::ports::reserve(ip.into()),
     }
 }

@@ -21,6 +21,7 @@ mod load;
 mod network;
 mod play;
 mod pod_scenarios;
+pub mod ports;
 mod priced;
 mod process;
 mod programs;

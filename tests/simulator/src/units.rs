@@ -19,18 +19,7 @@ pub struct Length(pub Nanos);
 
 impl Length {
     fn read(text: &str) -> Option<Self> {
-        let text = text.trim();
-        let split = text.find(|c: char| !c.is_ascii_digit())?;
-        let (number, unit) = text.split_at(split);
-        let of: u64 = match unit.trim() {
-            "us" => 1_000,
-            "ms" => MILLI,
-            "s" => SECOND,
-            "min" => 60 * SECOND,
-            "h" => 3_600 * SECOND,
-            _ => return None,
-        };
-        number.parse::<u64>().ok()?.checked_mul(of).map(Self)
+        u64::try_from(tidegate_process::duration::parse(text).ok()?.as_nanos()).ok().map(Self)
     }
 }
 impl fmt::Display for Length {

@@ -66,7 +66,7 @@ fn url(text: &str) -> Result<String, &'static str> {
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
-fn loss_bound(text: &str) -> Result<LossBound, String> {
+fn loss_bound(text: &str) -> Result<LossBound, tidegate_process::duration::DurationError> {
     if text == "unknown" { Ok(LossBound::Whatever) } else { duration_ms(text).map(|ms| LossBound::UpTo(Millis(ms))) }
 }
 

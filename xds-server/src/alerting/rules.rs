@@ -55,9 +55,6 @@ fn rule(raw: Raw) -> Result<(String, Rule)> {
     Ok((raw.alert, Rule { severity: raw.labels.severity, patience, description, runbook }))
 }
 
-/// `15s`, as the rules write it.
 fn duration(text: &str) -> Result<Millis> {
-    let units = [("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
-    let found = units.into_iter().find_map(|(unit, ms)| Some(text.strip_suffix(unit)?.parse::<u64>().ok()? * ms));
-    found.map(Millis).with_context(|| format!("`{text}` is no number of s, m or h"))
+    Ok(Millis(tidegate_process::duration::parse_millis(text)?))
 }

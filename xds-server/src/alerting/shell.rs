@@ -12,7 +12,8 @@ use std::time::Duration;
 use tidegate_api::checks::Pager;
 use tidegate_controller::{Model, Now};
 use tidegate_domain::Mono;
-use tidegate_identity::{is_near, secret, whole};
+use tidegate_identity::{is_near, whole};
+use tidegate_process::secret;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -91,7 +92,7 @@ impl Access {
         };
         let http = authorities.into_iter().fold(http, reqwest::ClientBuilder::tls_certs_only);
         let user = self.alertmanager_user.as_deref().map(|file| {
-            let text = secret(file).context("--alertmanager-user")?;
+            let text = secret::read(file).context("--alertmanager-user")?;
             let pair = text.trim().split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
             pair.with_context(|| format!("--alertmanager-user {} is no USER:PASSWORD", file.display()))
         });

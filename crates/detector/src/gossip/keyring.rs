@@ -6,15 +6,13 @@
 use ring::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 use ring::digest::{SHA256, digest};
 use std::fmt;
-use std::fs::{File, Metadata};
-use std::io::Read;
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use tidegate_process::secret::{self, SecretError};
 
 /// Keys in one ring. A rotation needs two.
 const KEYS_MAX: usize = 8;
-/// Bytes of a file that are read.
-const FILE_MAX: u64 = 64 * 1024;
 
 /// Why a keyring was refused. Nothing changed; a retry helps only after the file is mended.
 #[derive(Debug, thiserror::Error)]
@@ -202,19 +200,12 @@ fn read(path: &Path) -> (Option<Stamp>, Result<Keyring, KeyringError>) {
 }
 
 fn read_text(path: &Path) -> (Option<Stamp>, Result<String, KeyringError>) {
-    let io = |source| KeyringError::Io { path: path.display().to_string(), source };
-    let (metadata, file) = match File::open(path).and_then(|file| Ok((file.metadata()?, file))) {
-        Ok(opened) => opened,
-        // A file that may not be opened has a state too, so that it is told once.
-        Err(error) => return (std::fs::metadata(path).ok().map(|found| Stamp::of(&found)), Err(io(error))),
-    };
-    // The mode of the open file, not of the path: it cannot be exchanged in between. And the stamp from before the
-    // reading: what is written meanwhile shows at the next look.
-    let (stamp, mode) = (Stamp::of(&metadata), metadata.mode() & 0o777);
-    if mode & 0o077 != 0 {
-        return (Some(stamp), Err(KeyringError::Mode { path: path.display().to_string(), mode }));
-    }
-    let mut text = String::new();
-    let read = file.take(FILE_MAX).read_to_string(&mut text).map_err(io);
-    (Some(stamp), read.map(|_| text))
+    // The stamp is taken first, so a write during the read shows at the next poll. An unreadable file has a stamp too,
+    // so that it is reported only once.
+    let stamp = std::fs::metadata(path).ok().map(|metadata| Stamp::of(&metadata));
+    let text = secret::read(path).map_err(|error| match error {
+        SecretError::Unreadable { error, .. } => KeyringError::Io { path: path.display().to_string(), source: error },
+        SecretError::Exposed { mode, .. } => KeyringError::Mode { path: path.display().to_string(), mode },
+    });
+    (stamp, text)
 }

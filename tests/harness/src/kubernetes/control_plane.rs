@@ -9,7 +9,7 @@ use crate::programs::private;
 use anyhow::{Context, Result, ensure};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::json;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl ControlPlane {
         let etcd = Etcd::at(&host.network, Arc::clone(&host.slot), &[(host.site.clone(), host.ip)], &dir, None)?;
         let address = match *host.network {
             Network::Namespaces { .. } => (host.ip, 6443).into(),
-            Network::Loopback { .. } => TcpListener::bind((host.ip, 0))?.local_addr()?,
+            Network::Loopback { .. } => crate::ports::reserve(host.ip.into())?,
         };
         write_credentials(&dir, address)?;
         let others = vec![etcd.recipes()[0].start(&host.network, &host.slot)?];

@@ -1,0 +1,73 @@
+//! The duration syntax of flags and files: a decimal number and one of the units `us`, `ms`, `s`, `m` or `min`, `h`, `d`.
+
+use std::time::Duration;
+
+/// The text is not a duration, or cannot be represented without rounding.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{0}` is not a duration: write 500ms, 90s, 30m, 2h or 1d")]
+pub struct DurationError(String);
+
+/// Parses a duration that is a whole number of nanoseconds.
+///
+/// # Errors
+/// If the number or the unit is missing or invalid.
+pub fn parse(text: &str) -> Result<Duration, DurationError> {
+    in_units(text, 1).map(Duration::from_nanos)
+}
+
+/// Parses a duration that is a whole number of milliseconds: `0.5min` is one, `0.5ms` is not.
+///
+/// # Errors
+/// If the number or the unit is missing or invalid.
+pub fn parse_millis(text: &str) -> Result<u64, DurationError> {
+    in_units(text, 1_000_000)
+}
+
+fn in_units(text: &str, unit_nanos: u128) -> Result<u64, DurationError> {
+    let exact = nanos(text.trim()).filter(|nanos| nanos.is_multiple_of(unit_nanos));
+    exact.and_then(|nanos| u64::try_from(nanos / unit_nanos).ok()).ok_or_else(|| DurationError(text.to_owned()))
+}
+
+fn nanos(text: &str) -> Option<u128> {
+    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
+    let micros: u128 = match unit {
+        "us" => 1,
+        "ms" => 1_000,
+        "s" => 1_000_000,
+        "m" | "min" => 60_000_000,
+        "h" => 3_600_000_000,
+        "d" => 86_400_000_000,
+        _ => return None,
+    };
+    let number = number.trim_end();
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    if ![whole, fraction].iter().all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit())) {
+        return None;
+    }
+    let fraction = fraction.trim_end_matches('0');
+    let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(micros * 1_000)?;
+    scaled.is_multiple_of(divisor).then_some(scaled / divisor)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_unit_is_parsed_exactly() {
+        let cases = [("500ms", 500), ("90s", 90_000), ("0.5min", 30_000), ("2 m", 120_000), ("1.5h", 5_400_000)];
+        for (text, millis) in cases.into_iter().chain([("2h", 7_200_000), ("1d", 86_400_000)]) {
+            assert_eq!(parse_millis(text), Ok(millis), "{text}");
+        }
+        assert_eq!(parse("500us"), Ok(Duration::from_micros(500)));
+    }
+
+    #[test]
+    fn malformed_rounded_and_huge_durations_are_refused() {
+        for text in ["", "5", "h", "2w", "-1s", "1e3s", "0.5ms", "1.s", ".5s", "½s", "999999999999999999999999999999d"]
+        {
+            assert!(parse_millis(text).is_err(), "{text}");
+        }
+    }
+}

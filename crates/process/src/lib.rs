@@ -1,0 +1,24 @@
+//! Process set-up shared by every program: logging, shutdown signals, secret files and the syntax of durations.
+
+pub mod duration;
+pub mod log;
+pub mod secret;
+
+use std::io;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Installs handlers for SIGTERM and SIGINT, and returns a future that completes when either arrives.
+///
+/// The handlers are installed by this call, not by the first poll, so a signal during startup is not lost.
+///
+/// # Errors
+/// If the handlers cannot be installed.
+pub fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
+}

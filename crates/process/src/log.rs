@@ -1,0 +1,51 @@
+//! Logging to standard error.
+
+use std::io::IsTerminal;
+use tracing_subscriber::EnvFilter;
+
+/// The value of `--log-format`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum LogFormat {
+    /// Human-readable lines.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// Starts logging. The filter is `TIDEGATE_LOG`, or else `RUST_LOG`, or else `default_filter`.
+pub fn init(format: LogFormat, default_filter: &str) {
+    let filter = filter(|name| std::env::var(name).ok(), default_filter);
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    match format {
+        LogFormat::Text => log.with_ansi(std::io::stderr().is_terminal()).init(),
+        LogFormat::Json => log.json().init(),
+    }
+}
+
+fn filter(variable: impl Fn(&str) -> Option<String>, default_filter: &str) -> EnvFilter {
+    for name in ["TIDEGATE_LOG", "RUST_LOG"] {
+        match variable(name).filter(|value| !value.is_empty()).map(EnvFilter::try_new) {
+            Some(Ok(filter)) => return filter,
+            Some(Err(error)) => eprintln!("ignoring {name}: {error}. Use a filter such as `debug` or `info,h2=warn`"),
+            None => {}
+        }
+    }
+    EnvFilter::new(default_filter)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::filter;
+
+    #[test]
+    fn tidegate_log_wins_over_rust_log_unless_it_is_empty_or_invalid() {
+        let level = |own: Option<&str>, rust: Option<&str>| {
+            filter(|name| if name == "TIDEGATE_LOG" { own } else { rust }.map(str::to_owned), "info").to_string()
+        };
+        assert_eq!(level(None, None), "info");
+        assert_eq!(level(None, Some("warn")), "warn");
+        assert_eq!(level(Some("debug"), Some("warn")), "debug");
+        assert_eq!(level(Some(""), Some("warn")), "warn");
+        assert_eq!(level(Some("h2=loud"), Some("warn")), "warn");
+    }
+}
