@@ -3,7 +3,6 @@
 //! Owns what a person types after `git clone`. Depends on no workspace crate, so that it builds on a bare machine and
 //! can install what the others need before they build.
 
-mod failures;
 mod prober;
 mod run;
 mod setup;
@@ -72,7 +71,7 @@ fn main() -> ExitCode {
 
 fn run(verb: Verb) -> anyhow::Result<()> {
     match verb {
-        Verb::Setup { dry_run } => setup::setup(dry_run),
+        Verb::Setup { dry_run } => setup::setup(setup::Purpose::Tests, dry_run),
         Verb::Demo { args } => run::demo(&args),
         Verb::Test { filter } => run::test(filter.as_deref()),
         Verb::Ci => run::ci(),

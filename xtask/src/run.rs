@@ -1,46 +1,50 @@
-//! The verbs that build and run: test, ci, demo, bench.
+//! The commands that build and run something: test, ci, demo, simulate, bench and schemas.
 
-use crate::shell::{output, run};
-use crate::{failures, prober, setup, tidy, upgrade};
+use crate::setup::Purpose;
+use crate::shell::{output, run, run_with};
+use crate::{prober, setup, tidy, upgrade};
 use anyhow::{Context, Result, bail};
 use std::path::Path;
 
-/// Everything, with what programs leave out on a bare machine. One set of features for all verbs: another would build
-/// the programs anew.
+/// The whole workspace, with etcd support. All commands use the same features, because another set causes a rebuild.
 pub(crate) const ALL: &[&str] = &["--workspace", "--features", "xds-server/etcd,replica-agent/etcd"];
 
 fn cargo(verb: &str, rest: &[&str]) -> Result<()> {
     run("cargo", &[&[verb], ALL, rest].concat())
 }
 
-/// Programs, edge included, as tests and the demo run them.
+/// Builds all programs and tests.
 fn build() -> Result<()> {
     cargo("build", &["--all-targets"]).context("the workspace does not build")
 }
 
-/// The programs alone.
+/// Builds the programs that scenarios run, which excludes the simulator.
 fn build_programs() -> Result<()> {
-    cargo("build", &["--bins"]).context("the programs do not build")
+    let programs = ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "replica-agent", "tidegate-stage"];
+    cargo("build", programs.map(|program| ["--bin", program]).as_flattened()).context("the programs do not build")
 }
 
-/// Not by `cargo run`: for one package it would choose other features, and build the dependencies anew.
-fn stage(args: &[&str]) -> Result<()> {
+fn target_dir() -> String {
+    std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned())
+}
+
+/// Runs the harness. `cargo run` would choose the features of that one package, and rebuild the dependencies.
+fn harness(args: &[&str]) -> Result<()> {
     build_programs()?;
-    let target = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
-    run(&format!("{target}/debug/tidegate-stage"), args)
+    run(&format!("{}/debug/tidegate-stage", target_dir()), args)
 }
 
 /// Flags of the demo that name a file or folder.
 const DEMO_PATHS: &[&str] = &["--json", "--runs", "--links"];
-/// The same of benches, where `--runs` is a number.
+/// Flags of benchmarks that name a file or folder. Here `--runs` is a number.
 const BENCH_PATHS: &[&str] = &["--json", "--runs-dir", "--targets", "--plots", "--traces", "--html"];
-/// The same of simulations, where it may be the name of a scenario too.
+/// Flags of the simulator that may name a file. The value may also be a scenario's name.
 const SIMULATE_PATHS: &[&str] = &["--scenario"];
 
-/// Programs run elsewhere than where the person stands (`cargo bench` in its package): paths are made whole first. What is none, by
-/// `is_path`, stays as it is.
-fn whole(args: &[String], paths: &[&str], is_path: fn(&Path) -> bool) -> Result<Vec<String>> {
-    let whole = |path: &str| -> Result<String> {
+/// Makes the values of the flags in `paths` absolute, because programs run in another directory than the caller's. Values
+/// that `is_path` rejects stay unchanged.
+fn absolute_paths(args: &[String], paths: &[&str], is_path: fn(&Path) -> bool) -> Result<Vec<String>> {
+    let absolute_paths = |path: &str| -> Result<String> {
         if !is_path(Path::new(path)) {
             return Ok(path.to_owned());
         }
@@ -51,8 +55,8 @@ fn whole(args: &[String], paths: &[&str], is_path: fn(&Path) -> bool) -> Result<
     for arg in args {
         let joined = arg.split_once('=').filter(|(flag, _)| paths.contains(flag));
         all.push(match joined {
-            Some((flag, path)) => format!("{flag}={}", whole(path)?),
-            None if path_next => whole(arg)?,
+            Some((flag, path)) => format!("{flag}={}", absolute_paths(path)?),
+            None if path_next => absolute_paths(arg)?,
             None => arg.clone(),
         });
         path_next = paths.contains(&arg.as_str());
@@ -61,16 +65,19 @@ fn whole(args: &[String], paths: &[&str], is_path: fn(&Path) -> bool) -> Result<
 }
 
 pub(crate) fn demo(args: &[String]) -> Result<()> {
-    setup::setup(false)?;
-    let args = whole(args, DEMO_PATHS, |_| true)?;
+    setup::setup(Purpose::Demo, false)?;
+    if args.iter().any(|arg| arg == "--all" || arg.ends_with("pods-move")) {
+        setup::container_runtime(false);
+    }
+    let args = absolute_paths(args, DEMO_PATHS, |_| true)?;
     let mut all = vec!["demo"];
     all.extend(args.iter().map(String::as_str));
-    stage(&all)
+    harness(&all)
 }
 
-/// Needs nothing but Rust: virtual time has no parts.
+/// Runs the simulator, which needs nothing but Rust.
 pub(crate) fn simulate(args: &[String]) -> Result<()> {
-    let args = whole(args, SIMULATE_PATHS, Path::is_file)?;
+    let args = absolute_paths(args, SIMULATE_PATHS, Path::is_file)?;
     let mut all = vec![
         "run",
         "--quiet",
@@ -88,72 +95,74 @@ pub(crate) fn simulate(args: &[String]) -> Result<()> {
 
 pub(crate) fn verify_run(dir: &str) -> Result<()> {
     let dir = std::path::absolute(dir).with_context(|| dir.to_owned())?;
-    stage(&["verify-run", &dir.to_string_lossy()])
+    harness(&["verify-run", &dir.to_string_lossy()])
 }
 
 pub(crate) fn test(filter: Option<&str>) -> Result<()> {
-    test_and(filter, || {})
-}
-
-/// `beside` is called when the first test has begun.
-fn test_and(filter: Option<&str>, beside: impl FnOnce()) -> Result<()> {
-    setup::setup(false)?;
+    setup::setup(Purpose::Tests, false)?;
     build()?;
-    let mut args = vec!["--no-fail-fast"];
-    args.extend(filter);
-    // The tests that need real parts refuse to pass silently when these are missing.
-    let all = [&["test"], ALL, &args].concat();
-    failures::run_tests(&all, &[("TIDEGATE_REAL_PARTS", "required")], beside)
+    run_tests(filter)
 }
 
-/// The rooms' doors for fuzzers are compiled with the lints, as the fuzz targets have them: without what tests have besides.
+fn run_tests(filter: Option<&str>) -> Result<()> {
+    // With this variable, a test that lacks a real service fails instead of being skipped.
+    let env = [("TIDEGATE_REAL_PARTS", "required")];
+    run_with("cargo-nextest", &[&["nextest", "run", "--all-targets"], ALL, filter.as_slice()].concat(), &env)?;
+    // nextest does not run examples in documentation, and only the harness has any.
+    if filter.is_none() { cargo("test", &["--doc"]) } else { Ok(()) }
+}
+
+/// The features that expose entry points to fuzz targets. Only the lints compile them.
 const FUZZING: &str = "edge-proxy/fuzzing,health-prober/fuzzing,replica-agent/fuzzing,\
-    tidegate-gossip/fuzzing,tidegate-peers/fuzzing,tidegate-xds/fuzzing";
+    tidegate-detector/fuzzing,xds-server/fuzzing,tidegate-xds/fuzzing";
 
 pub(crate) fn ci() -> Result<()> {
-    setup::setup(false)?;
+    setup::setup(Purpose::Tests, false)?;
     run("cargo", &["fmt", "--all", "--", "--check"])?;
     tidy::tidy()?;
-    // Tests with real parts mostly wait: the lints take the time that they leave.
-    let mut lints = None;
-    let tested = test_and(None, || lints = Some(std::thread::spawn(lint)));
-    let linted = lints.map_or_else(lint, |lints| lints.join().unwrap_or_else(|_| bail!("the lints broke off")));
+    build()?;
+    // Tests with real services mostly wait, so the lints run beside them.
+    let lints = std::thread::spawn(lint);
+    let tested = run_tests(None);
+    let linted = lints.join().unwrap_or_else(|_| bail!("the lint thread panicked"));
     if let (Err(_), Err(too)) = (&tested, &linted) {
         eprintln!("xtask: {too:#}");
     }
-    tested.and(linted.map(|()| eprintln!("clippy and the documentation: no warning")))
+    tested.and(linted.map(|()| eprintln!("clippy and rustdoc: no warnings")))
 }
 
-/// On processors that nobody else wants. What they say is kept for the end.
+/// Runs clippy and rustdoc at idle priority, and shows their output only if they fail. They have their own target
+/// directory, so that they do not hold the build lock that the tests need.
 fn lint() -> Result<()> {
+    let target = format!("{}/lint", target_dir());
     let idle = |verb: &str, rest: &[&str]| {
-        let cargo = ["RUSTDOCFLAGS=-D warnings", "chrt", "--idle", "0", "cargo", verb, "--quiet"];
-        output("env", &[&cargo, ALL, rest].concat()).map(drop)
+        let cargo = ["RUSTDOCFLAGS=-D warnings", "chrt", "--idle", "0", "cargo", verb, "--quiet", "--target-dir", &target];
+        output("env", &[&cargo, ALL, &["--features", FUZZING], rest].concat()).map(drop)
     };
-    idle("clippy", &["--features", FUZZING, "--all-targets", "--", "-D", "warnings"])?;
+    idle("clippy", &["--all-targets", "--", "-D", "warnings"])?;
     idle("doc", &["--no-deps"])
 }
 
 pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
-    let args = whole(args, BENCH_PATHS, |_| true)?;
+    let args = absolute_paths(args, BENCH_PATHS, |_| true)?;
     let rest: Vec<&str> = args.iter().map(String::as_str).collect();
     if name == "economics" {
-        // It needs nothing but Rust. An incremental build would not inline small functions from room to room, as a shipped one does.
-        let bench = ["bench", "--profile", "simulate", "--package", "tidegate-backtest", "--bench", name, "--"];
+        // Needs nothing but Rust. An incremental build would not inline small functions across crates, as a release build does.
+        let bench = ["bench", "--profile", "simulate", "--package", "tidegate-benches", "--bench", name, "--"];
         return run("cargo", &[&["--config", "build.incremental=false"][..], &bench, &rest].concat());
     }
-    setup::setup(false)?;
+    setup::setup(Purpose::Tests, false)?;
     match name {
         "failover" | "stories" => {
             let mut all = vec!["bench", name];
             all.extend(rest);
-            stage(&all)
+            harness(&all)
         }
         "detection" => {
             setup::serf()?;
-            as_shipped(name, &rest)
+            release_bench(name, &rest)
         }
-        "outlive" | "promotion" | "kubernetes" => as_shipped(name, &rest),
+        "outlive" | "promotion" | "kubernetes" => release_bench(name, &rest),
         "plan" => {
             let mut all = vec!["bench", "--package", "tidegate-benches", "--bench", "plan", "--"];
             all.extend(rest);
@@ -163,13 +172,13 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "upgrade" => upgrade::bench(&args),
         other => {
             let known = "`failover`, `stories`, `outlive`, `promotion`, `detection`, `kubernetes`, `economics`, `plan`, `prober` and `upgrade`";
-            bail!("no bench is called `{other}`; there are {known}")
+            bail!("unknown benchmark `{other}`; choose one of {known}")
         }
     }
 }
 
-/// With optimized programs: such a bench tells what a member costs, or how many subscribers a server takes in at once.
-fn as_shipped(name: &str, args: &[&str]) -> Result<()> {
+/// Runs a benchmark with optimized programs.
+fn release_bench(name: &str, args: &[&str]) -> Result<()> {
     cargo("build", &["--release", "--bins"]).context("the programs do not build")?;
     run("target/release/tidegate-stage", &[&["bench", name], args].concat())
 }
@@ -182,22 +191,22 @@ pub(crate) fn schemas() -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BENCH_PATHS, DEMO_PATHS, SIMULATE_PATHS, whole};
+    use super::{BENCH_PATHS, DEMO_PATHS, SIMULATE_PATHS, absolute_paths};
     use std::path::Path;
 
     #[test]
-    fn paths_are_whole_wherever_a_program_runs() {
+    fn path_arguments_become_absolute() {
         let args = ["--json", "out.json", "--runs=raw", "--all", "--json"].map(str::to_owned);
         let here = std::env::current_dir().expect("a folder");
         let here = here.display();
         let want = ["--json", &format!("{here}/out.json"), &format!("--runs={here}/raw"), "--all", "--json"];
-        assert_eq!(whole(&args, DEMO_PATHS, |_| true).expect("whole"), want);
+        assert_eq!(absolute_paths(&args, DEMO_PATHS, |_| true).unwrap(), want);
         let count = ["--runs", "3"].map(str::to_owned);
-        assert_eq!(whole(&count, BENCH_PATHS, |_| true).expect("whole"), count);
+        assert_eq!(absolute_paths(&count, BENCH_PATHS, |_| true).unwrap(), count);
         // Tests run in the folder of their package.
         let scenarios = ["--scenario", "Cargo.toml", "--scenario=src/main.rs", "--scenario", "gray"].map(str::to_owned);
         let (file, joined) = (format!("{here}/Cargo.toml"), format!("--scenario={here}/src/main.rs"));
         let want = ["--scenario", &file, &joined, "--scenario", "gray"];
-        assert_eq!(whole(&scenarios, SIMULATE_PATHS, Path::is_file).expect("whole"), want, "a name stays a name");
+        assert_eq!(absolute_paths(&scenarios, SIMULATE_PATHS, Path::is_file).unwrap(), want, "a name stays a name");
     }
 }

@@ -24,7 +24,9 @@ fn is_of_package(name: &str) -> bool {
 pub(crate) fn command(program: &str, args: &[&str]) -> Command {
     let mut command = Command::new(program);
     let path = std::env::var("PATH").unwrap_or_default();
-    command.args(args).current_dir(root()).env("PATH", format!("{}:{path}:/usr/sbin:/sbin", tools().display()));
+    let tools = tools().display().to_string();
+    let path = format!("{tools}:{tools}/nextest/bin:{tools}/deny/bin:{path}:/usr/sbin:/sbin");
+    command.args(args).current_dir(root()).env("PATH", path);
     // What cargo says of this package: crates whose build looks at it (`ring`) would be built anew, and all that use them, each time
     // that somebody changes between `cargo build` and `cargo xtask`.
     let own = std::env::vars_os().map(|(name, _)| name);

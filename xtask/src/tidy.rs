@@ -1,31 +1,28 @@
-//! The house rules. Prints every breach, then fails if there was one.
+//! Checks the repository's own rules. Prints every violation, then fails if there was one.
 
-mod arrows;
+mod dependencies;
 mod fuzz;
 mod pages;
-mod parts;
 mod sources;
 
-use crate::shell::{output, root};
-use anyhow::{Context, Result, bail};
+use crate::shell::{output, root, run};
+use anyhow::{Context, Result, ensure};
 
-/// Everything that `cargo metadata` says, once.
 pub(crate) fn tidy() -> Result<()> {
     let text = output("cargo", &["metadata", "--format-version", "1", "--locked"])?;
     let metadata: serde_json::Value = serde_json::from_str(&text).context("cargo metadata is not JSON")?;
-    let mut breaches = Vec::new();
-    arrows::check(&metadata, &mut breaches);
-    parts::check(&metadata, &mut breaches);
-    parts::check_unused(&root(), &metadata, &mut breaches)?;
-    sources::check(&root(), &mut breaches)?;
-    pages::check(&root(), &mut breaches)?;
-    fuzz::check(&root(), &mut breaches)?;
-    for breach in &breaches {
-        println!("tidy: {breach}");
+    let mut violations = Vec::new();
+    dependencies::check_crates(&metadata, &mut violations);
+    dependencies::check_unused(&root(), &metadata, &mut violations)?;
+    sources::check(&root(), &mut violations)?;
+    pages::check(&root(), &mut violations)?;
+    fuzz::check(&root(), &mut violations)?;
+    for violation in &violations {
+        println!("tidy: {violation}");
     }
-    if breaches.is_empty() {
-        println!("tidy: the house is in order");
-        return Ok(());
-    }
-    bail!("{} breaches of the house rules", breaches.len())
+    crate::setup::cargo_deny()?;
+    run("cargo-deny", &["--log-level", "error", "--all-features", "--workspace", "check", "licenses", "bans"])?;
+    ensure!(violations.is_empty(), "{} violations of the repository's rules", violations.len());
+    println!("tidy: no violations");
+    Ok(())
 }

@@ -17,6 +17,7 @@ pub(super) fn check(root: &Path, breaches: &mut Vec<String>) -> Result<()> {
         let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let shown = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         check_text(&shown, &text, breaches);
+super::dependencies::check_module(&shown, &text, breaches);
     }
     Ok(())
 }
