@@ -4,55 +4,28 @@
 //! publication. Refuses sockets, threads and clocks: the server and the simulator drive the same code. It decides
 //! nothing itself: every weight and every refusal of a weight is the kernel's.
 
-mod apart;
-mod asks;
-mod changed;
-mod commit;
 mod controller;
-mod demand;
-mod economy;
-mod effect;
-pub mod history;
-mod input;
-mod intents;
-mod journal;
-pub mod keys;
-mod latency;
-mod loads;
-mod members;
-mod model;
-mod names;
 mod observe;
-pub mod persist;
 pub mod policy;
-mod reload;
-mod reports;
-mod rollout;
-mod senses;
-mod solver;
-mod sorted;
-pub mod stages;
-mod stand;
-mod stored;
-mod switches;
-mod term;
-mod tried;
-mod usual;
-mod what_if;
-mod window;
+mod protocol;
+mod reconcile;
+mod state;
+mod storage;
 
 pub use controller::Controller;
-pub use economy::Economy;
-pub use effect::{Answer, Denial, DenialKind, Detected, Effect, Told, Trial};
-pub use input::{
+pub use observe::clusters::ClusterUpdate;
+pub use observe::economy::Economy;
+pub use observe::endpoints::{AddressChange, AddressSet};
+pub use observe::loads::{Connected, DrainPhase, DrainProgress, Loads};
+pub use observe::reports::Unused;
+pub use protocol::effect::{Answer, Denial, DenialKind, Detected, Effect, Told, Trial};
+pub use protocol::input::{
     Ask, Candidate, ClassLoad, EdgeHere, EndpointLoad, EndpointLoads, First, Head, Input, Led, LoadIn, Loaded, Now,
     PlaceLoad, RampAsk, ReportIn, Stored, Ticket, Tried,
 };
-pub use journal::told_again;
-pub use loads::{Connected, DrainPhase, DrainProgress, Loads};
-pub use model::{AlarmLine, AtEdges, LastDecision, Model, StoreState};
-pub use observe::clusters::ClusterUpdate;
-pub use observe::endpoints::{AddressChange, AddressSet};
-pub use reports::Unused;
-pub use term::{Claim, Identity};
-pub use what_if::{Foreseen, Later, Repriced, WhatIf};
+pub use reconcile::election::{Claim, Identity};
+pub use state::model::{AlarmLine, AtEdges, LastDecision, Model, StoreState};
+pub use state::stages;
+pub use state::what_if::{Foreseen, Later, Repriced, WhatIf};
+pub use storage::journal::told_again;
+pub use storage::{history, keys, persist};

@@ -1,4 +1,18 @@
-//! Observations of Kubernetes clusters. They change no configuration and are not journalled; the next cycle reads them.
+//! Observations from probers, edges, feeds and cluster agents. They change no configuration; the next cycle reads them.
 
+pub(crate) mod baseline;
+pub(crate) mod canary;
 pub(crate) mod clusters;
+pub(crate) mod config_diff;
+pub(crate) mod demand;
+pub(crate) mod detection_time;
+pub(crate) mod economy;
 pub(crate) mod endpoints;
+pub(crate) mod loads;
+pub(crate) mod members;
+pub(crate) mod names;
+pub(crate) mod outliers;
+pub(crate) mod reports;
+pub(crate) mod solver;
+pub(crate) mod sorted;
+pub(crate) mod window;

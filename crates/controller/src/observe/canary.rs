@@ -1,0 +1,127 @@
+//! How the requests of one edge fare, and which edge should try a configuration first.
+//!
+//! Owns the sum over a report and the choice. Whether an edge fares worse is the kernel's to say.
+
+use crate::protocol::effect::{Denial, DenialKind};
+use crate::protocol::input::{ClassLoad, EdgeHere};
+use tidegate_domain::{Fleet, Mono};
+use tidegate_planner::trial::Fare;
+
+/// What a report says, of all classes together; what the edge shed has failed.
+pub(crate) fn fare(classes: &[ClassLoad]) -> Fare {
+    let mut sum = Fare::default();
+    let mut add = |issued: u64, failed: u64| {
+        sum.issued = sum.issued.saturating_add(issued);
+        sum.failed = sum.failed.saturating_add(failed);
+    };
+    for class in classes {
+        add(class.dropped, class.dropped);
+        class.places.iter().for_each(|place| add(place.issued.max(place.errors), place.errors));
+    }
+    // They cover the same time.
+    sum.over = classes.iter().map(|c| c.interval).max().unwrap_or_default();
+    sum
+}
+
+/// How well an edge would do for a trial: the least is taken.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Preference<'a> {
+    /// An edge without requests shows only that it takes the configuration.
+    idle: bool,
+    /// Changes that too few of its requests meet.
+    untried: usize,
+    /// What is wrong is taken back there without the store.
+    elsewhere: bool,
+    /// Fewer requests meet what may be wrong; where there are not enough anyway, more are better.
+    requests: i128,
+    name: &'a str,
+}
+
+/// The edge that tries a configuration: `named`, or of those that leave the fewest changes `untried` the one whose trial costs least.
+pub(crate) fn choose<'a>(
+    (old, new): (&Fleet, &Fleet),
+    named: Option<&str>,
+    edges: &'a [EdgeHere],
+    fare: impl Fn(&str) -> Fare,
+    untried: impl Fn(&str) -> usize,
+) -> Result<&'a EdgeHere, Denial> {
+    let served = |fleet: &Fleet, group: &str| fleet.groups.iter().any(|g| g.name.as_str() == group);
+    let able = edges.iter().filter(|e| served(old, &e.group) && served(new, &e.group));
+    let able: Vec<&EdgeHere> = able.collect();
+    let lift = "`tidegate edges` shows who is connected and what each holds; --at-once gives it to all without a trial";
+    if let Some(named) = named {
+        return able.iter().copied().find(|e| e.name == named).ok_or_else(|| {
+            let why = format!("edge `{named}` cannot try it: it is not connected, does not hold what stands, or its group is new or goes");
+            let names: Vec<&str> = able.iter().map(|e| e.name.as_str()).collect();
+            let details = if names.is_empty() { Vec::new() } else { vec![format!("these can: {}", names.join(", "))] };
+            Denial { details, ..Denial::new(DenialKind::NobodyTries, why, lift) }
+        });
+    }
+    let preference = |edge: &&'a EdgeHere| {
+        let (name, fare) = (edge.name.as_str(), fare(&edge.name));
+        let requests = i128::from(fare.issued);
+        let idle = !fare.says_something();
+        Preference {
+            idle,
+            untried: untried(name),
+            elsewhere: edge.elsewhere,
+            requests: if idle { -requests } else { requests },
+            name,
+        }
+    };
+    able.iter().copied().min_by_key(preference).ok_or_else(|| {
+        let why = "no edge can try it first: none is connected that holds what stands and whose group stays";
+        Denial::new(DenialKind::NobodyTries, why, lift)
+    })
+}
+
+/// When the last word on the edge of a trial that has ended still speaks of the trial.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Aftermath {
+    pub(crate) edge: String,
+    pub(crate) until: Mono,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_domain::{AreaIx, ClientGroup, Jurisdiction, Name};
+
+    #[test]
+    fn the_edge_that_tries_has_requests_but_few() {
+        let group = |n: &str| ClientGroup {
+            name: Name::new(n).unwrap(),
+            area: AreaIx(0),
+            jurisdiction: Jurisdiction::new("DE").unwrap(),
+        };
+        let old = Fleet { groups: vec![group("de"), group("gone")], ..Fleet::default() };
+        let new = Fleet { groups: vec![group("de"), group("fresh")], ..Fleet::default() };
+        let here = |name: &str, group: &str| EdgeHere {
+            name: name.to_owned(),
+            group: group.to_owned(),
+            elsewhere: name == "far",
+        };
+        let edges = [here("busy", "de"), here("calm", "de"), here("idle", "de"), here("least", "gone")];
+        let of = |name: &str| {
+            let issued = match name {
+                "busy" => 900,
+                "calm" => 40,
+                "idle" => 3,
+                _ => 25,
+            };
+            Fare { issued, ..Fare::default() }
+        };
+        let choose = |named: Option<&str>, edges: &[EdgeHere]| {
+            super::choose((&old, &new), named, edges, of, |_| 0)
+                .map(|e| e.name.clone())
+                .map_err(|d| (d.kind, d.details.join("")))
+        };
+        assert_eq!(choose(None, &edges).unwrap(), "calm");
+        assert_eq!(choose(None, &edges[2..]).unwrap(), "idle", "better than none");
+        assert_eq!(choose(Some("busy"), &edges).unwrap(), "busy");
+        assert_eq!(choose(None, &[here("far", "de"), here("busy", "de")]).unwrap(), "busy", "it is connected here");
+        let (kind, able) = choose(Some("least"), &edges).unwrap_err();
+        assert_eq!((kind, able.as_str()), (DenialKind::NobodyTries, "these can: busy, calm, idle"));
+        assert_eq!(choose(None, &edges[3..]).unwrap_err().0, DenialKind::NobodyTries);
+    }
+}

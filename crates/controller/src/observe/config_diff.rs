@@ -1,0 +1,73 @@
+//! Which requests meet what a configuration changes: a trial says nothing of a change that no request of its edge meets.
+//!
+//! Owns the comparison of two fleets by name. Leaves out what only moves weight between places that serve already (prices,
+//! capacities, rules, the policy) and what only probers use.
+
+use crate::observe::window::Site;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{Class, ClassIx, Fleet, Service};
+
+/// Some of an edge's requests, by the indexes of the fleet that stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Requests {
+    /// Those of one class.
+    Of(ClassIx),
+    /// Those that go to one service in one region.
+    To(Site),
+}
+
+/// One thing that changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Changed {
+    /// `class payroll/eu`.
+    pub(crate) what: String,
+    /// None: it is new, and has had no request yet.
+    pub(crate) met_by: Option<Requests>,
+}
+
+/// The classes that are matched, permitted or routed differently, and the places with an address that is new.
+pub(crate) fn between(old: &Fleet, new: &Fleet) -> Vec<Changed> {
+    let (before, after) = (classes(old), classes(new));
+    let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+    let mut all = Vec::new();
+    for name in names {
+        let (was, is) = (before.get(name).copied(), after.get(name).copied());
+        if was.map(|c| handling(old, c)) != is.map(|c| handling(new, c)) {
+            all.push(Changed { what: format!("class {name}"), met_by: was.map(Requests::Of) });
+        }
+    }
+    let before = places(old);
+    for (name, (_, addresses)) in places(new) {
+        let was = before.get(&name);
+        if was.is_none_or(|(_, known)| !addresses.is_subset(known)) {
+            let met_by = was.map(|(site, _)| Requests::To(*site));
+            all.push(Changed { what: format!("the endpoints of {name}"), met_by });
+        }
+    }
+    all
+}
+
+fn classes(fleet: &Fleet) -> BTreeMap<String, ClassIx> {
+    (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect()
+}
+
+/// All that decides whether a request of the class is taken, and how it is passed on.
+fn handling(fleet: &Fleet, class: ClassIx) -> impl PartialEq {
+    let Class { service, permitted, matched_by, client_can_set, .. } = &fleet.classes[class.at()];
+    let Service { listener, domains, routes, unmatched, .. } = &fleet.services[service.at()];
+    (permitted, matched_by, client_can_set, listener, domains, routes, *unmatched == Some(class))
+}
+
+/// Hosts and ports.
+type Addresses<'a> = BTreeSet<(&'a str, u16)>;
+
+/// By `payroll in aws/us-east-1`.
+fn places(fleet: &Fleet) -> BTreeMap<String, (Site, Addresses<'_>)> {
+    let mut all = BTreeMap::new();
+    for e in &fleet.endpoints {
+        let name = format!("{} in {}", fleet.services[e.service.at()].name, fleet.regions[e.region.at()].name);
+        let (_, addresses) = all.entry(name).or_insert(((e.service, e.region), Addresses::new()));
+        addresses.insert((e.host.as_str(), e.port));
+    }
+    all
+}

@@ -1,0 +1,215 @@
+//! How long a finding took: from the moment when enough agreed for somebody to look into it, to the finding that stands.
+//!
+//! Owns that memory, for metrics alone. Refuses to be asked by any decision, and to count who may not vote: a vantage that died
+//! with an accusation on its lips says nothing of the next outage.
+
+use crate::controller::Controller;
+use crate::protocol::effect::{Detected, Effect};
+use std::collections::BTreeMap;
+use tidegate_domain::{
+    Accused, Blame, EndpointIx, Fleet, Health, Mono, PathFrom, ProviderIx, RegionIx, ServiceIx, State, TargetState,
+    Traffic, VantageIx, VantageReport, Verdict, View, VoteKind,
+};
+use tidegate_planner::health::{REGION_DOWN_PERCENT, assigned, near, not_eligible};
+
+/// Since when a vantage accuses a target, fit to vote in each of its reports from then on.
+#[derive(Debug, Clone, Copy)]
+struct Accusation {
+    /// Of being anything but well.
+    ill: Mono,
+    /// Of failing.
+    failing: Option<Mono>,
+}
+
+/// A service in a region, or one endpoint of it.
+type Part = (ServiceIx, RegionIx, Option<EndpointIx>);
+
+/// Who accuses what, and since when.
+#[derive(Debug, Default)]
+pub(crate) struct Accusers {
+    /// By vantage, by target index.
+    vantages: Vec<BTreeMap<usize, Accusation>>,
+    /// Since when two edges at least find it slow, erring or failing.
+    edges: BTreeMap<Part, Mono>,
+}
+
+impl Accusers {
+    /// One vantage's report takes the place of the one before. What it said before it fell silent, started again or could not vote
+    /// is no part of what it says now.
+    pub(crate) fn take(&mut self, fleet: &Fleet, before: Option<&VantageReport>, new: &VantageReport) {
+        if self.vantages.len() <= new.vantage.at() {
+            self.vantages.resize_with(new.vantage.at() + 1, BTreeMap::new);
+        }
+        let known = &mut self.vantages[new.vantage.at()];
+        let fit = |r: &VantageReport| not_eligible(fleet, Some(r), new.arrived).is_none();
+        if !before.is_some_and(|b| b.incarnation == new.incarnation && fit(b)) || !fit(new) {
+            known.clear();
+        }
+        if !fit(new) {
+            return;
+        }
+        let is_ill = |t: &TargetState| matches!(t, TargetState::Failing | TargetState::Slow | TargetState::UserPath);
+        known.retain(|at, _| new.targets.get(*at).is_some_and(is_ill));
+        for (at, state) in new.targets.iter().enumerate().filter(|(_, t)| is_ill(t)) {
+            let stands = known.entry(at).or_insert(Accusation { ill: new.arrived, failing: None });
+            let failing = *state == TargetState::Failing;
+            stands.failing = if failing { stands.failing.or(Some(new.arrived)) } else { None };
+        }
+    }
+
+    /// Counts anew, for another fleet: what is accused is so since these reports arrived.
+    pub(crate) fn turn(&mut self, fleet: &Fleet, reports: &[Option<VantageReport>]) {
+        *self = Self::default();
+        reports.iter().flatten().for_each(|r| self.take(fleet, None, r));
+    }
+
+    /// What the edges measured, as a cycle reads it.
+    pub(crate) fn look(&mut self, view: &View, now: Mono) {
+        let mut against: BTreeMap<Part, u32> = BTreeMap::new();
+        let places = view.traffic.iter().map(|t| (None, t));
+        for (endpoint, t) in places.chain(view.endpoints.iter().map(|e| (Some(e.endpoint), &e.traffic))) {
+            let Traffic { service, region, erring, failing, slow, .. } = *t;
+            *against.entry((service, region, endpoint)).or_default() += erring + failing + slow;
+        }
+        against.retain(|_, edges| *edges >= 2);
+        self.edges.retain(|part, _| against.contains_key(part));
+        for part in against.into_keys() {
+            self.edges.entry(part).or_insert(now);
+        }
+    }
+
+    /// Since when the vantage accuses the endpoint.
+    fn of_endpoint(&self, vantage: VantageIx, endpoint: usize, health: Health) -> Option<Mono> {
+        let stands = self.vantages.get(vantage.at())?.get(&endpoint)?;
+        if health == Health::Down { stands.failing } else { Some(stands.ill) }
+    }
+    /// Since when it accuses so many endpoints of the region that this would fall by them.
+    fn of_region(&self, fleet: &Fleet, vantage: VantageIx, region: RegionIx, health: Health) -> Option<Mono> {
+        let own = || fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region == region);
+        let mut since: Vec<Mono> = own().filter_map(|(at, _)| self.of_endpoint(vantage, at, health)).collect();
+        since.sort_unstable();
+        let enough = (own().count() as u64 * REGION_DOWN_PERCENT).div_ceil(100);
+        since.get(usize::try_from(enough).ok()?.checked_sub(1)?).copied()
+    }
+    /// Since when it accuses what a verdict is about.
+    fn of(&self, fleet: &Fleet, vantage: VantageIx, accused: Accused, health: Health) -> Option<Mono> {
+        match accused {
+            Accused::Endpoint(e) => self.of_endpoint(vantage, e.at(), health),
+            Accused::Region(r) => self.of_region(fleet, vantage, r, health),
+            Accused::Provider(p) => {
+                let bears = |r: &RegionIx| fleet.endpoints.iter().any(|e| e.region == *r);
+                // In a large fleet a vantage probes some of them, often one, and speaks of the provider by these.
+                let probes = |r: &RegionIx| assigned(fleet, *r).contains(&vantage);
+                let regions = (0..fleet.regions.len()).map(RegionIx::from).filter(|r| fleet.provider_of(*r) == p);
+                let regions: Vec<RegionIx> = regions.filter(bears).filter(probes).collect();
+                let since = regions.iter().filter_map(|r| self.of_region(fleet, vantage, *r, health));
+                nth(since.collect(), regions.len().min(2))
+            }
+        }
+    }
+
+    /// Since when vantages of two providers have agreed on a verdict.
+    fn agreed(&self, fleet: &Fleet, verdict: &Verdict) -> Option<Mono> {
+        let agrees = |kind: VoteKind| kind == VoteKind::Down || (verdict.health == Health::Degraded && kind.is_gray());
+        let mut first: BTreeMap<ProviderIx, Mono> = BTreeMap::new();
+        for vote in verdict.votes.iter().filter(|v| agrees(v.kind)) {
+            let Some(since) = self.of(fleet, vote.vantage, verdict.accused, verdict.health) else { continue };
+            let provider = fleet.provider_of(fleet.vantages[vote.vantage.at()].region);
+            first.entry(provider).and_modify(|f| *f = since.min(*f)).or_insert(since);
+        }
+        nth(first.into_values().collect(), 2)
+    }
+
+    /// Since when two vantages of that side have not reached the region.
+    fn not_reached(&self, fleet: &Fleet, from: PathFrom, to: RegionIx) -> Option<Mono> {
+        let side = |v: &VantageIx| match from {
+            PathFrom::Group(g) => near(fleet, g).contains(v),
+            PathFrom::Provider(p) => fleet.provider_of(fleet.vantages[v.at()].region) == p,
+        };
+        let all = (0..fleet.vantages.len()).map(VantageIx::from).filter(side);
+        nth(all.filter_map(|v| self.of_region(fleet, v, to, Health::Down)).collect(), 2)
+    }
+}
+
+/// The moment at which the `n`-th began; counted from 1.
+fn nth(mut since: Vec<Mono>, n: usize) -> Option<Mono> {
+    since.sort_unstable();
+    since.get(n.checked_sub(1)?).copied()
+}
+
+/// `down` or `gray`.
+fn word(health: Health) -> Option<&'static str> {
+    match health {
+        Health::Down => Some("down"),
+        Health::Degraded => Some("gray"),
+        Health::Healthy | Health::Unknown => None,
+    }
+}
+
+/// Whether the edges find it so, and no quorum of probers.
+fn is_by_edges(fleet: &Fleet, verdict: &Verdict, state: &State) -> bool {
+    let here = |b: &Blame| match verdict.accused {
+        Accused::Endpoint(e) => fleet.endpoints[e.at()].region == b.region,
+        Accused::Region(r) => r == b.region,
+        Accused::Provider(p) => fleet.provider_of(b.region) == p,
+    };
+    let blamed = state.blamed.iter().chain(state.outliers.iter().map(|o| &o.blame));
+    !verdict.is_by_probers() && blamed.filter(|b| word(b.health).is_some()).any(here)
+}
+
+impl Controller {
+    /// For the metrics: how long it took to call down or gray what had lived. `from`: what stood before.
+    pub(crate) fn note_detected(&mut self, fleet: &Fleet, verdict: &Verdict, from: Health, state: &State) {
+        let accused = verdict.accused;
+        // What comes back from Unknown as it was is found no second time.
+        let new = match verdict.health {
+            Health::Down => self.senses.lived.remove(&accused),
+            Health::Degraded => {
+                self.senses.lived.insert(accused);
+                from == Health::Healthy
+            }
+            Health::Healthy => {
+                self.senses.lived.insert(accused);
+                false
+            }
+            Health::Unknown => false,
+        };
+        let since = self.reports.accusers.agreed(fleet, verdict).filter(|_| new && !is_by_edges(fleet, verdict, state));
+        if let (Some(found), Some(since)) = (word(verdict.health), since) {
+            let after = verdict.since.since(since);
+            self.out.push(Effect::Detected(Detected { kind: accused.kind(), found, by: "probers", after }));
+        }
+    }
+
+    /// The same of what is no verdict of the electorate: what the edges find, and paths.
+    pub(crate) fn note_found(&mut self, fleet: &Fleet, state: &State) {
+        let accusers = &self.reports.accusers;
+        let mut found = Vec::new();
+        let mut blamed = |kind: &'static str, b: &Blame, endpoint: Option<EndpointIx>, before: Option<&Blame>| {
+            let new = before.is_none_or(|old| old.health != b.health && old.health != Health::Down);
+            let since = accusers.edges.get(&(b.service, b.region, endpoint)).filter(|_| new);
+            if let (Some(word), Some(since)) = (word(b.health), since) {
+                found.push(Detected { kind, found: word, by: "edges", after: b.since.since(*since) });
+            }
+        };
+        for b in &state.blamed {
+            let before = self.state.blamed.iter().find(|o| (o.service, o.region) == (b.service, b.region));
+            blamed("place", b, None, before);
+        }
+        for o in &state.outliers {
+            let before = self.state.outliers.iter().find(|old| old.endpoint == o.endpoint);
+            blamed("endpoint", &o.blame, Some(o.endpoint), before.map(|old| &old.blame));
+        }
+        let stood = |from, to| self.state.paths.iter().any(|p| (p.from, p.to) == (from, to));
+        for p in state.paths.iter().filter(|p| !stood(p.from, p.to)) {
+            if let Some(since) = accusers.not_reached(fleet, p.from, p.to) {
+                found.push(Detected { kind: "path", found: "down", by: "probers", after: p.since.since(since) });
+            }
+        }
+        self.out.extend(found.into_iter().map(Effect::Detected));
+    }
+}
+
+#[cfg(test)]
+#[path = "detection_time_tests.rs"]
+mod tests;

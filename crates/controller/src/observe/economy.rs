@@ -1,0 +1,200 @@
+//! What feeds have said, the books, and when they are weighed next.
+//!
+//! Every server keeps its own, whether it drives or not: who takes over has the regret of the last days. Owns names and times;
+//! what is believed and what pays is the kernel's.
+
+use crate::controller::Controller;
+use crate::observe::names::Names;
+use crate::observe::solver::solve;
+use crate::protocol::input::Now;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tidegate_domain::{
+    Arrived, Books, ClassIx, EndpointIx, Fact, Fleet, GroupIx, MilliRps, Millis, Mono, PicoDollars, Quote, RegionIx,
+    Unbelieved, Wall, Weighed,
+};
+use tidegate_planner::weigh::{self, Problem, Proposal, Scene};
+use tidegate_store::record::{EventKind, KeptBooks};
+
+/// No notice and no demand counts for longer: by then the probes and the edges know better.
+const FRESH_MAX: Millis = Millis::HOUR;
+/// Linear programs of one weighing at most: a safety move that comes meanwhile waits for them. More take turns.
+const PROGRAMS_MAX: usize = 1_000;
+
+/// The market as this server knows it, by the indexes of the fleet that stands.
+#[derive(Debug, Clone, Default)]
+pub struct Economy {
+    /// By region; may be shorter.
+    pub quotes: Vec<Quote>,
+    /// The memory of weighing.
+    pub books: Arc<Books>,
+    /// The last rulings, and who is evicted.
+    pub weighed: Weighed,
+    /// The hourly cost of an instance in the regions whose prices were fresh at the last tick.
+    pub instance_prices: Vec<(RegionIx, PicoDollars)>,
+    /// Until when each endpoint, or host, is under a notice.
+    pub notices: BTreeMap<String, Wall>,
+    /// Readings that were believed.
+    pub believed: u64,
+    /// Those that were not.
+    pub unbelieved: BTreeMap<Unbelieved, u64>,
+    /// Weighings since the start.
+    pub weighings: u64,
+    /// Demand that was read, and until when it counts.
+    demand: BTreeMap<(ClassIx, GroupIx), (MilliRps, Wall)>,
+    /// The last problems, and the answers to those that have one.
+    solved: Arc<(Vec<Problem>, Vec<Proposal>)>,
+    next: Mono,
+}
+
+impl Economy {
+    fn take(&mut self, fleet: &Fleet, names: &Names, arrived: &Arrived, now: Wall) -> Result<(), Unbelieved> {
+        let reading = arrived.reading();
+        let fresh_until = reading.fresh_until.min(now + FRESH_MAX);
+        match &reading.fact {
+            Fact::Region(..) => weigh::believe(fleet, &mut self.quotes, arrived)?,
+            Fact::Eviction { endpoint } => {
+                let meant = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
+                fleet.endpoints.iter().find(meant).ok_or(Unbelieved::Unknown)?;
+                let until = self.notices.entry(endpoint.clone()).or_insert(now);
+                // An older notice shortens none; one that lasts no time is a withdrawal.
+                *until = if reading.fresh_until == reading.at { now } else { fresh_until.max(*until) };
+                self.weighed.evicted = self.evicted(fleet);
+            }
+            Fact::Demand { class, group, load } => {
+                let key = names.class(class).zip(names.group(group.as_str())).ok_or(Unbelieved::Unknown)?;
+                // A wrong query would shed everybody. A true flood of that size is measured by the edges too.
+                let permitted =
+                    fleet.regions.iter().filter(|r| fleet.classes[key.0.at()].permitted.holds(r.jurisdiction));
+                if u128::from(load.0) > permitted.map(|r| u128::from(r.safe_utilisation.of(r.capacity.0))).sum() {
+                    return Err(Unbelieved::Absurd);
+                }
+                self.demand.insert(key, (*load, fresh_until));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn evicted(&self, fleet: &Fleet) -> Vec<EndpointIx> {
+        let noticed = |name: &str| self.notices.contains_key(name);
+        let all = fleet.endpoints.iter().enumerate().filter(|(_, e)| noticed(e.name.as_str()) || noticed(&e.host));
+        all.map(|(at, _)| at.into()).collect()
+    }
+
+    /// What the edges measure, and what was read beside it.
+    pub(crate) fn with_demand(
+        &self,
+        mut all: Vec<(ClassIx, GroupIx, MilliRps)>,
+        now: Wall,
+    ) -> Vec<(ClassIx, GroupIx, MilliRps)> {
+        all.extend(self.demand.iter().filter(|(_, read)| read.1 > now).map(|(key, read)| (key.0, key.1, read.0)));
+        all.sort_by_key(|(class, group, load)| (*class, *group, std::cmp::Reverse(*load)));
+        all.dedup_by_key(|(class, group, _)| (*class, *group));
+        all
+    }
+
+    /// One tick; the scene's quotes are taken from here.
+    pub(crate) fn weigh(&mut self, scene: Scene, tick: Millis) {
+        let (asked, answers) = &*self.solved;
+        let scene = Scene { quotes: &self.quotes, ..scene };
+        let said = weigh::weigh(&scene, Arc::make_mut(&mut self.books), answers, tick);
+        let turns = said.problems.len().div_ceil(PROGRAMS_MAX) as u64;
+        let mut solved = (Vec::new(), Vec::new());
+        for (problem, turn) in said.problems.into_iter().zip(self.weighings..) {
+            let same = asked.binary_search_by_key(&problem.of, |p| p.of).is_ok_and(|at| asked[at] == problem);
+            let last = answers.binary_search_by_key(&problem.of, |a| a.of).ok().map(|at| &answers[at]);
+            let anew = !same && turn.is_multiple_of(turns);
+            solved.1.extend(if anew { solve(&problem) } else { last.cloned() });
+            solved.0.extend((same || anew).then_some(problem));
+        }
+        self.solved = Arc::new(solved);
+        (self.weighed.rulings, self.weighed.cheapest) = (Arc::new(said.rulings), said.cheapest);
+        self.instance_prices = said.instance_prices;
+        self.weighings += 1;
+    }
+
+    /// The same under another fleet or policy. Rulings end: they are made anew under the new law.
+    pub(crate) fn turned(&self, old: &Fleet, new: &Fleet) -> Self {
+        let method = |f: &Fleet| f.economics.as_ref().map(|e| e.carbon_method);
+        let quote = |name| old.region(name).and_then(|r| self.quotes.get(r.at())).copied().unwrap_or_default();
+        let counted = |q: Quote| Quote { carbon: q.carbon.filter(|_| method(old) == method(new)), ..q };
+        let names = Names::of(new);
+        let demand = self.demand.iter().filter_map(|((class, group), read)| {
+            Some(((names.class(&old.class_name(*class))?, new.group(&old.groups[group.at()].name)?), *read))
+        });
+        Self {
+            quotes: new.regions.iter().map(|r| counted(quote(&r.name))).collect(),
+            books: Arc::new(tidegate_planner::carry_books(old, &self.books, new)),
+            weighed: Weighed { evicted: self.evicted(new), ..Weighed::default() },
+            demand: demand.collect(),
+            solved: Arc::default(),
+            instance_prices: Vec::new(),
+            ..self.clone()
+        }
+    }
+}
+
+impl Controller {
+    pub(crate) fn read(&mut self, readings: &[Arrived], now: Now) {
+        let Some(live) = &self.live else { return };
+        let economy = Arc::make_mut(&mut self.economy);
+        let before = economy.weighed.evicted.len();
+        for arrived in readings {
+            match economy.take(&live.fleet, &self.names, arrived, now.wall) {
+                Ok(()) => economy.believed += 1,
+                Err(why) => *economy.unbelieved.entry(why).or_default() += 1,
+            }
+        }
+        // A price waits for its tick; a notice does not.
+        if economy.weighed.evicted.len() != before {
+            self.mark();
+        }
+    }
+
+    pub(crate) fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
+        let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
+        let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
+        self.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
+    }
+
+    /// Books of before a restart count where they are longer than those that were begun since.
+    pub(crate) fn reopen(&mut self, kept: &KeptBooks) {
+        if let Some(live) = self.live.as_ref().filter(|_| kept.books.clock > self.economy.books.clock) {
+            let books = tidegate_planner::carry_books(&kept.fleet, &kept.books, &live.fleet);
+            Arc::make_mut(&mut self.economy).books = Arc::new(books);
+        }
+    }
+
+    /// When the next weighing is due; none: nothing is weighed, or a write is under way that may change what stands.
+    pub(crate) fn weighs_at(&self) -> Option<Mono> {
+        self.live.as_ref()?.fleet.economics.as_ref()?;
+        (self.state.plan.is_some() && self.pending.is_none()).then_some(self.economy.next)
+    }
+
+    /// Ends the notices that are over, and weighs if that is due.
+    pub(crate) fn keep_books(&mut self, now: Now) {
+        let Some(live) = self.live.clone() else { return };
+        if self.economy.notices.values().any(|until| *until <= now.wall) {
+            let economy = Arc::make_mut(&mut self.economy);
+            economy.notices.retain(|_, until| *until > now.wall);
+            economy.weighed.evicted = economy.evicted(&live.fleet);
+            self.mark();
+        }
+        let due = self.weighs_at().filter(|at| *at <= now.mono);
+        let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
+        let (view, tick) = (self.view(&self.intents, now), economics.tick);
+        let scene =
+            Scene { fleet: &live.fleet, mask: &live.mask, state: &self.state, view: &view, quotes: &[], now: now.mono };
+        let economy = Arc::make_mut(&mut self.economy);
+        // Ticks that were slept through are not booked: nobody saw their prices.
+        economy.next = if economy.weighings > 0 && due + tick > now.mono { due + tick } else { now.mono + tick };
+        economy.weigh(scene, tick);
+        self.mark();
+    }
+
+    /// The market and the books, without the cost of a whole [`crate::Model`].
+    #[must_use]
+    pub fn economy(&self) -> &Economy {
+        &self.economy
+    }
+}

@@ -1,0 +1,129 @@
+//! Which endpoints the kernel is told of by themselves: those that fail or are slow where their siblings are not.
+//!
+//! Owns that choice, so that a view holds a few rows and not one per endpoint. Refuses to accuse: the kernel does.
+
+use crate::observe::window::{Row, Site};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{EndpointIx, EndpointTraffic, Traffic};
+
+/// With fewer failures at a place no endpoint is looked for.
+const ERRORS_MIN: u64 = 5;
+
+/// A place whose endpoints do not behave alike.
+#[derive(Debug)]
+pub(crate) struct Apart {
+    /// By group: the place without them.
+    pub(crate) rest: Vec<Traffic>,
+    /// By endpoint and group.
+    pub(crate) rows: Vec<EndpointTraffic>,
+}
+
+/// What all edges together sent to one endpoint.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Pool {
+    issued: u64,
+    errors: u64,
+    /// Edges that timed enough answers, and of these, those that wait too long.
+    timed: u32,
+    slow: u32,
+}
+
+impl Pool {
+    pub(crate) fn add(&mut self, row: Row, timed: bool, slow: bool) {
+        self.issued = self.issued.saturating_add(row.issued);
+        self.errors = self.errors.saturating_add(row.errors);
+        self.timed = self.timed.saturating_add(u32::from(timed));
+        self.slow = self.slow.saturating_add(u32::from(slow));
+    }
+    fn counts(&self) -> (u64, u64) {
+        (self.issued, self.errors)
+    }
+}
+
+/// Places where enough fails, or somebody waits, to look at their endpoints.
+pub(crate) fn suspicious<'a>(rows: impl Iterator<Item = &'a Traffic>) -> Vec<Site> {
+    let mut sums: BTreeMap<Site, (u64, u32)> = BTreeMap::new();
+    for t in rows {
+        let sum = sums.entry((t.service, t.region)).or_default();
+        *sum = (sum.0.saturating_add(t.errors), sum.1.saturating_add(t.slow));
+    }
+    sums.into_iter().filter(|(_, (errors, slow))| *errors >= ERRORS_MIN || *slow > 0).map(|(site, _)| site).collect()
+}
+
+/// The endpoints of a place that are worse than its others, in order; none where there is no such, or where they are more than
+/// half of those that were sent anything: then it is the place.
+pub(crate) fn worse(pools: &BTreeMap<EndpointIx, Pool>) -> Option<Vec<EndpointIx>> {
+    let sent = pools.values().filter(|p| p.issued > 0).count();
+    let most = (sent / 2).min(EndpointTraffic::OF_PLACE_MAX);
+    let is_slow = |p: &Pool| u64::from(p.slow) * 2 > u64::from(p.timed);
+    let slow = pools.iter().filter(|(_, p)| is_slow(p)).map(|(e, _)| *e);
+    let found: BTreeSet<EndpointIx> = failing(pools, most).into_iter().chain(slow).collect();
+    (!found.is_empty() && found.len() <= most).then(|| found.into_iter().collect())
+}
+
+/// As many of those with the largest part of failures as stand out against all that are left, while these are well.
+fn failing(pools: &BTreeMap<EndpointIx, Pool>, most: usize) -> Vec<EndpointIx> {
+    let mut worst: Vec<(EndpointIx, (u64, u64))> =
+        pools.iter().filter(|(_, p)| p.errors > 0).map(|(e, p)| (*e, p.counts())).collect();
+    worst.sort_by_key(|(e, (issued, errors))| (std::cmp::Reverse(Traffic::rate(*issued, *errors)), *e));
+    worst.truncate(most);
+    let sum = |of: &mut dyn Iterator<Item = (u64, u64)>| {
+        of.fold((0_u64, 0_u64), |a, b| (a.0.saturating_add(b.0), a.1.saturating_add(b.1)))
+    };
+    let all = sum(&mut pools.values().map(Pool::counts));
+    while !worst.is_empty() {
+        let own = sum(&mut worst.iter().map(|(_, counts)| *counts));
+        let rest = (all.0.saturating_sub(own.0), all.1.saturating_sub(own.1));
+        let is_well = Traffic::rate(rest.0, rest.1) < Traffic::ERRING;
+        if is_well && worst.iter().all(|(_, counts)| Traffic::stands_out(*counts, rest)) {
+            break;
+        }
+        worst.pop();
+    }
+    worst.into_iter().map(|(e, _)| e).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_told_apart() {
+        /// (issued, errors) by endpoint, and who is found.
+        type Case = (&'static [(u64, u64)], &'static [u32]);
+        let cases: [Case; 11] = [
+            (&[(100, 0), (100, 30), (100, 0), (100, 1)], &[1]),
+            (&[(100, 30), (100, 0), (100, 20), (100, 0)], &[0, 2]),
+            (&[(100, 30), (100, 20), (100, 20), (100, 0)], &[]),
+            (&[(100, 12), (100, 9), (100, 15), (100, 12)], &[]),
+            (&[(9, 9), (300, 0)], &[0]),
+            (&[(4, 4), (300, 0)], &[]),
+            (&[(100, 100)], &[]),
+            (&[(100, 100), (0, 0)], &[]),
+            // One in a hundred fails everywhere: eight of seventy-five are no chance, seven may be.
+            (&[(75, 8), (750, 7), (750, 8)], &[0]),
+            (&[(75, 7), (750, 7), (750, 8)], &[]),
+            (&[], &[]),
+        ];
+        for (counts, found) in cases {
+            let pool = |(i, c): (usize, &(u64, u64))| {
+                (EndpointIx::from(i), Pool { issued: c.0, errors: c.1, timed: 0, slow: 0 })
+            };
+            let pools = counts.iter().enumerate().map(pool).collect();
+            let worse: Vec<u32> = worse(&pools).unwrap_or_default().into_iter().map(|e| e.0).collect();
+            assert_eq!(worse, found, "{counts:?}");
+        }
+    }
+
+    #[test]
+    fn few_are_told_apart_and_slow_ones_too() {
+        let of = |all: u32, bad: u32, slow: u32| {
+            let pool = |e| Pool { issued: 50, errors: if e < bad { 40 } else { 0 }, timed: 3, slow };
+            let pools =
+                (0..all).map(|e| (EndpointIx(e), Pool { slow: if e == all - 1 { slow } else { 0 }, ..pool(e) }));
+            worse(&pools.collect()).map_or(0, |found| found.len())
+        };
+        assert_eq!((of(100, 5, 0), of(100, 5, 2), of(100, 5, 1)), (5, 6, 5));
+        assert_eq!((of(100, 16, 0), of(100, 30, 0)), (16, 0), "too many: the place is told as a whole");
+    }
+}

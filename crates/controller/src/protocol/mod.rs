@@ -1,0 +1,4 @@
+//! The inputs that the controller accepts and the effects that it returns.
+
+pub(crate) mod effect;
+pub(crate) mod input;

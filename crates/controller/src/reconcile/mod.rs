@@ -1,0 +1,12 @@
+//! Components that turn inputs into changes and effects. Each owns its state and borrows the rest; `Controller` calls
+//! them in order.
+
+pub(crate) mod committer;
+pub(crate) mod election;
+pub(crate) mod findings;
+pub(crate) mod overrides;
+pub(crate) mod recovery;
+pub(crate) mod reload;
+pub(crate) mod requests;
+pub(crate) mod rollouts;
+pub(crate) mod stored;

@@ -1,0 +1,6 @@
+//! The committed state, pending changes to it, and the snapshot that readers get.
+
+pub(crate) mod intents;
+pub(crate) mod model;
+pub mod stages;
+pub(crate) mod what_if;

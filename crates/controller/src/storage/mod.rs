@@ -1,0 +1,6 @@
+//! The layout of the store: keys, the journal, and the functions that read and write them.
+
+pub mod history;
+pub(crate) mod journal;
+pub mod keys;
+pub mod persist;

@@ -1,0 +1,492 @@
+//! What the store holds, written and read: one transaction for each write of the loop, and everything that it starts from.
+//!
+//! Owns the keys' use and their order; all calls block. Refuses to open a store, and to guess what a damaged one held.
+
+use crate::protocol::input::{Candidate, Head, Input, Led, Loaded, Stored};
+use crate::reconcile::election::{Claim, Identity};
+use crate::storage::history::{self, ReadError};
+use crate::storage::keys;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::iter;
+use std::net::IpAddr;
+use tidegate_domain::Fleet;
+use tidegate_store::record::{
+    BlobError, BlobHash, CommittedPlan, Decision, Driver, EntryBody, Rollout, assemble, chunk, decode_committed_plan,
+    decode_driver, decode_fleet, decode_named_intents, decode_rollout, encode_driver, parts_of,
+};
+use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn, Urgency};
+
+/// Writes one transaction, if the end of the journal is still the one of `end_revision` and, where one is named, `term` stands.
+#[must_use]
+pub fn write(
+    store: &dyn Store,
+    end_revision: u64,
+    puts: Vec<(String, Vec<u8>)>,
+    blobs: &[(BlobHash, Vec<u8>)],
+    safety: bool,
+    term: Option<u64>,
+) -> Stored {
+    let urgency = if safety { Urgency::Safety } else { Urgency::Ordinary };
+    if let Err(error) = store.put_blobs(blobs, urgency) {
+        return answer(&error);
+    }
+    let mut txn = Txn::of(puts.into_iter().map(|(key, value)| Op::put(key, value)).collect())
+        .when(keys::END, stands(end_revision));
+    // The end alone does not tell: who takes over writes the same end anew, and a write without an answer looks for it.
+    if let Some(term) = term {
+        txn = txn.when(keys::TERM, own(term));
+    }
+    txn.urgency = urgency;
+    match store.txn(txn) {
+        Ok(outcome) if outcome.succeeded => Stored::Done { revision: outcome.revision },
+        Ok(_) => Stored::Lost,
+        Err(error) => answer(&error),
+    }
+}
+
+/// Who drives, and the revision that wrote it; 0 where nobody does.
+///
+/// # Errors
+/// When the store does not answer, or the row is damaged.
+pub fn driver(store: &dyn Store) -> Result<(u64, Option<Driver>), ReadError> {
+    driver_of(store.get(keys::DRIVER)?.as_ref())
+}
+
+fn driver_of(row: Option<&Row>) -> Result<(u64, Option<Driver>), ReadError> {
+    let Some(row) = row else { return Ok((0, None)) };
+    let driver = decode_driver(&row.value).map_err(|why| damaged(format!("the driver's row ({why})")))?;
+    Ok((row.modified, Some(driver)))
+}
+
+/// The small values that name everything else.
+const NAMES: [&str; 8] =
+    [keys::DRIVER, keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT, keys::END, keys::TERM, keys::RESTORING];
+
+/// What these were, all at one moment: servers may be far from their store, so it is asked once and not key by key.
+#[derive(Debug, Clone)]
+pub struct Stands(BTreeMap<&'static str, Row>);
+
+impl Stands {
+    /// As they are now.
+    ///
+    /// # Errors
+    /// When the store does not answer.
+    pub fn read(store: &dyn Store) -> Result<Self, StoreError> {
+        let rows = NAMES.into_iter().zip(store.get_all(&NAMES)?);
+        Ok(Self(rows.filter_map(|(key, row)| Some((key, row?))).collect()))
+    }
+    /// Who drove, and the revision that wrote it; 0 where nobody did.
+    ///
+    /// # Errors
+    /// When the row is damaged.
+    pub fn driver(&self) -> Result<(u64, Option<Driver>), ReadError> {
+        driver_of(self.0.get(keys::DRIVER))
+    }
+    /// Names the documents of the fleet that stood; none in an empty store.
+    ///
+    /// # Errors
+    /// When the name is damaged.
+    pub fn documents(&self) -> Result<Option<BlobHash>, ReadError> {
+        self.root(keys::DOCUMENTS)
+    }
+    fn root(&self, key: &str) -> Result<Option<BlobHash>, ReadError> {
+        root_of_row(key, self.0.get(key))
+    }
+    fn written(&self, key: &str) -> u64 {
+        self.0.get(key).map_or(0, |row| row.modified)
+    }
+}
+
+/// What a server that shares its store saw of it last.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Heads {
+    driver: Option<u64>,
+    /// Revisions that wrote the plan, the wishes, the documents, the newest configuration that was sent.
+    stands: Option<[u64; 4]>,
+}
+
+/// What is new since the last look.
+#[derive(Debug)]
+pub struct News {
+    /// The driver's row, where it changed: for `Input::Driver`.
+    pub driver: Option<(u64, Option<Driver>)>,
+    /// What stands is no longer what stood: read it, for `Input::Followed`.
+    pub stands: bool,
+    /// What names it.
+    pub names: Stands,
+}
+
+impl Heads {
+    /// Looks again. What a look tells as new is not told again: call [`Self::forget`] where it could not be used.
+    ///
+    /// # Errors
+    /// When the store does not answer, or the driver's row is damaged: nothing counts as seen.
+    pub fn look(&mut self, store: &dyn Store) -> Result<News, ReadError> {
+        let names = Stands::read(store)?;
+        let (revision, driver) = names.driver()?;
+        let written = [keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT].map(|key| names.written(key));
+        let driver = (self.driver.replace(revision) != Some(revision)).then_some((revision, driver));
+        Ok(News { driver, stands: self.stands.replace(written) != Some(written), names })
+    }
+    /// Looks again, and gives what is new as inputs of the loop. What stands is `read` where this server `follows`, which is asked
+    /// after the look: one that drives knows its own writes. What could not be used is news again the next time.
+    ///
+    /// # Errors
+    /// Those of [`Self::look`] and of `read`.
+    pub fn news<E: From<ReadError>>(
+        &mut self,
+        store: &dyn Store,
+        follows: impl FnOnce() -> bool,
+        read: impl FnOnce(&Stands) -> Result<Loaded, E>,
+    ) -> Result<Vec<Input>, E> {
+        let before = *self;
+        let inputs = self.look(store).map_err(E::from).and_then(|news| {
+            let driver = news.driver.map(|(revision, driver)| Input::Driver { revision, driver });
+            let mut inputs: Vec<Input> = driver.into_iter().collect();
+            if news.stands && follows() {
+                inputs.push(Input::Followed(Box::new(read(&news.names)?)));
+            }
+            Ok(inputs)
+        });
+        if inputs.is_err() {
+            *self = before;
+        }
+        inputs
+    }
+    /// Everything is news again.
+    pub fn forget(&mut self) {
+        *self = Self::default();
+    }
+}
+
+fn own(term: u64) -> Condition {
+    Condition::Value(term.to_be_bytes().to_vec())
+}
+
+fn stands(revision: u64) -> Condition {
+    if revision == 0 { Condition::Absent } else { Condition::Modified(revision) }
+}
+
+/// The term of the newest server; 0 before the first.
+///
+/// # Errors
+/// When the store does not answer, or the term is damaged.
+pub fn term(store: &dyn Store) -> Result<u64, ReadError> {
+    term_of(store.get(keys::TERM)?.as_ref())
+}
+
+fn term_of(row: Option<&Row>) -> Result<u64, ReadError> {
+    let Some(row) = row else { return Ok(0) };
+    Ok(u64::from_be_bytes(row.value.as_slice().try_into().map_err(|_| damaged("the term"))?))
+}
+
+/// Takes the next term if what was `seen` still holds, and nothing was written since `loaded` was read. The end of the journal is written
+/// anew, so that whatever the last driver still sends is refused. Gives the term, and what stands under it. None: somebody was quicker,
+/// nothing changed.
+///
+/// # Errors
+/// When the store does not answer: the term may have been taken.
+pub fn lead(store: &dyn Store, seen: Claim, me: &Identity, loaded: Loaded) -> Result<Option<(u64, Loaded)>, ReadError> {
+    let term = loaded.term.max(seen.above) + 1;
+    let before = if loaded.term == 0 { Condition::Absent } else { own(loaded.term) };
+    let row = Driver { term, beat: 0, name: me.name.clone(), api: me.api.clone(), yields: false };
+    let txn = Txn::of(vec![
+        Op::put(keys::DRIVER, encode_driver(&row)),
+        Op::put(keys::TERM, term.to_be_bytes()),
+        Op::put(keys::END, keys::encode_end(&loaded.end)),
+    ]);
+    let end = stands(loaded.end_revision);
+    let txn = txn.when(keys::END, end).when(keys::TERM, before);
+    let txn = seen.row.into_iter().fold(txn, |txn, row| txn.when(keys::DRIVER, stands(row)));
+    let outcome = store.txn(txn.urgent())?;
+    Ok(outcome.succeeded.then_some((term, Loaded { end_revision: outcome.revision, term, ..loaded })))
+}
+
+/// The answer to an [`crate::Effect::Lead`]. What stands is `read` before the term is taken: whoever has it must be able to give its
+/// beat at once.
+pub fn take_over<E: From<ReadError> + Display>(
+    store: &dyn Store,
+    seen: Claim,
+    me: &Identity,
+    read: impl FnOnce() -> Result<Loaded, E>,
+) -> Led {
+    match read().and_then(|loaded| lead(store, seen, me, loaded).map_err(E::from)) {
+        Ok(Some((term, loaded))) => Led::Taken { term, loaded: Box::new(loaded) },
+        Ok(None) => Led::Refused,
+        Err(error) => Led::Unavailable { words: format!("{error:#}") },
+    }
+}
+
+/// The driver's sign of life, as long as its term stands.
+#[must_use]
+pub fn beat(store: &dyn Store, row: &Driver) -> Stored {
+    let txn = Txn::of(vec![Op::put(keys::DRIVER, encode_driver(row))]);
+    match store.txn(txn.when(keys::TERM, own(row.term)).urgent()) {
+        Ok(outcome) if outcome.succeeded => Stored::Done { revision: outcome.revision },
+        Ok(_) => Stored::Lost,
+        Err(error) => answer(&error),
+    }
+}
+
+/// The driver goes, and says so: another one takes over at once.
+///
+/// # Errors
+/// When the store does not answer: then its silence tells.
+pub fn resign(store: &dyn Store, term: u64) -> Result<(), StoreError> {
+    let txn = Txn::of(vec![Op::delete(keys::DRIVER)]);
+    store.txn(txn.when(keys::TERM, own(term))).map(|_| ())
+}
+
+/// Numbers a start of the server `name` by its last one, and keeps that.
+///
+/// # Errors
+/// When the store does not take it.
+pub fn number_start(store: &dyn Store, name: &str, next: impl Fn(Option<u64>) -> u64) -> Result<u64, StoreError> {
+    let key = format!("{}{name}", keys::START);
+    let last = store.get(&key)?.and_then(|row| Some(u64::from_be_bytes(row.value.try_into().ok()?)));
+    let start = next(last);
+    store.txn(Txn::of(vec![Op::put(key, start.to_be_bytes())]).urgent())?;
+    Ok(start)
+}
+
+fn answer(error: &StoreError) -> Stored {
+    let words = error.to_string();
+    match error {
+        StoreError::Full { .. } => Stored::Full { words },
+        _ => Stored::Unavailable { words },
+    }
+}
+
+fn damaged(what: impl Into<String>) -> ReadError {
+    ReadError::Damaged { what: what.into() }
+}
+
+/// Those of the blobs that there are.
+fn blobs(store: &dyn Store, wanted: &[BlobHash]) -> Result<BTreeMap<BlobHash, Vec<u8>>, StoreError> {
+    let found = wanted.iter().copied().zip(store.get_blobs(wanted)?);
+    Ok(found.filter_map(|(hash, bytes)| Some((hash, bytes?))).collect())
+}
+
+/// Reads a chunked value: its root, then at once all that this names.
+///
+/// # Errors
+/// When the store does not answer, or a part of it is missing or no longer what its hash says.
+pub fn body(store: &dyn Store, root: BlobHash) -> Result<Vec<u8>, ReadError> {
+    let broken = |why: BlobError| damaged(format!("the blob {root} ({why})"));
+    let mut found = blobs(store, &[root])?;
+    let mut others = parts_of(root, |hash| found.get(&hash).cloned()).map_err(broken)?;
+    others.retain(|part| !found.contains_key(part));
+    if !others.is_empty() {
+        found.extend(blobs(store, &others)?);
+    }
+    assemble(root, |hash| found.get(&hash).cloned()).map_err(broken)
+}
+
+fn root_at(store: &dyn Store, key: &str) -> Result<Option<BlobHash>, ReadError> {
+    root_of_row(key, store.get(key)?.as_ref())
+}
+
+fn root_of_row(key: &str, row: Option<&Row>) -> Result<Option<BlobHash>, ReadError> {
+    let Some(row) = row else { return Ok(None) };
+    let bytes: [u8; 32] = row.value.as_slice().try_into().map_err(|_| damaged(format!("`{key}`")))?;
+    Ok(Some(BlobHash(bytes)))
+}
+
+/// Names and texts.
+type Documents = Vec<(String, Vec<u8>)>;
+
+/// What [`Stands::documents`] says where the store holds these.
+#[must_use]
+pub fn root_of(documents: &[(String, Vec<u8>)]) -> Option<BlobHash> {
+    chunk(&keys::encode_documents(documents)).ok().map(|c| c.root)
+}
+
+/// The documents of the fleet that stood.
+///
+/// # Errors
+/// When the store does not answer, or they are damaged.
+pub fn documents(store: &dyn Store) -> Result<Option<Documents>, ReadError> {
+    root_at(store, keys::DOCUMENTS)?.map(|root| documents_of(store, root)).transpose()
+}
+
+/// The documents of this root.
+///
+/// # Errors
+/// When the store does not answer, or they are missing or damaged.
+pub fn documents_of(store: &dyn Store, root: BlobHash) -> Result<Documents, ReadError> {
+    let bytes = body(store, root)?;
+    keys::decode_documents(&bytes).ok_or_else(|| damaged("the configuration"))
+}
+
+/// Bytes of host names and their addresses behind one key.
+const RESOLVED_BYTES: usize = 48 * 1024;
+/// Keys among which they are divided. More do not fit into one transaction: that is enough for 10,000 names.
+const RESOLVED_KEYS: usize = 24;
+
+fn resolved_key(part: usize) -> String {
+    if part == 0 { keys::RESOLVED.to_owned() } else { format!("{}/{part:02}", keys::RESOLVED) }
+}
+
+/// The addresses of host names that were found last; none where they were never kept, or cannot be read.
+#[must_use]
+pub fn resolved(store: &dyn Store) -> BTreeMap<String, Vec<IpAddr>> {
+    let rows = store.range(keys::RESOLVED).map(|(_, rows)| rows).unwrap_or_default();
+    let named = rows.iter().filter_map(|(_, row)| keys::decode_documents(&row.value)).flatten();
+    let addresses = |text: &[u8]| String::from_utf8_lossy(text).lines().filter_map(|l| l.parse().ok()).collect();
+    named.map(|(host, text)| (host, addresses(&text))).collect()
+}
+
+/// Keeps the addresses of host names for the next start, and for servers that follow; not where `term` is over. A failure costs no
+/// more than that.
+///
+/// # Errors
+/// When the store is full or does not answer.
+pub fn keep_resolved(
+    store: &dyn Store,
+    resolved: &BTreeMap<String, Vec<IpAddr>>,
+    term: Option<u64>,
+) -> Result<(), StoreError> {
+    let (mut parts, mut room) = (vec![Vec::new()], RESOLVED_BYTES);
+    for (host, all) in resolved {
+        let lines = all.iter().map(|a| format!("{a}\n")).collect::<String>().into_bytes();
+        let bytes = host.len() + lines.len() + 8;
+        if bytes > room {
+            parts.push(Vec::new());
+            room = RESOLVED_BYTES;
+        }
+        room = room.saturating_sub(bytes);
+        if let Some(part) = parts.last_mut() {
+            part.push((host.clone(), lines));
+        }
+    }
+    let puts = parts.iter().enumerate().map(|(n, part)| Op::put(resolved_key(n), keys::encode_documents(part)));
+    let unused = (parts.len()..RESOLVED_KEYS).map(|n| Op::delete(resolved_key(n)));
+    let txn = Txn::of(puts.chain(unused).collect());
+    store.txn(term.into_iter().fold(txn, |txn, term| txn.when(keys::TERM, own(term)))).map(|_| ())
+}
+
+/// Writes or deletes the last known state of a pool, unless `term` is over.
+///
+/// # Errors
+/// When the store is full or does not answer.
+pub fn keep_pool(store: &dyn Store, key: &str, value: Option<Vec<u8>>, term: u64) -> Result<(), StoreError> {
+    let op = value.map_or_else(|| Op::delete(key), |value| Op::put(key, value));
+    store.txn(Txn::of(vec![op]).when(keys::TERM, own(term))).map(|_| ())
+}
+
+/// Everything that the controller starts from; `version` is the program's.
+///
+/// # Errors
+/// When the store does not answer, or anything in it is damaged: nothing is guessed.
+pub fn load(store: &dyn Store, candidate: Candidate, version: &str) -> Result<Loaded, ReadError> {
+    load_of(store, &Stands::read(store)?, candidate, version)
+}
+
+/// The same of what stood when this was read.
+///
+/// # Errors
+/// Those of [`load`].
+pub fn load_of(store: &dyn Store, names: &Stands, candidate: Candidate, version: &str) -> Result<Loaded, ReadError> {
+    if names.0.contains_key(keys::RESTORING) {
+        return Err(ReadError::HalfRestored);
+    }
+    let (end, end_revision) = history::end_of(names.0.get(keys::END))?;
+    let committed = names.root(keys::PLAN)?.map(|root| plan(store, root)).transpose()?;
+    let fleet_then = committed.as_ref().map(|c| fleet_of(store, c)).transpose()?;
+    let term = term_of(names.0.get(keys::TERM))?;
+    let intents = names.0.get(keys::INTENTS).map(|row| decode_named_intents(&row.value)).transpose();
+    let intents = intents.map_err(|why| damaged(format!("the record of what people asked for ({why})")))?;
+    let (decision_sequence, decision) = match &committed {
+        None => (0, None),
+        Some(committed) => decision(store, committed.decision, end.sequence)?,
+    };
+    let rollout = names.0.get(keys::ROLLOUT).map(|row| decode_rollout(&row.value)).transpose();
+    let rollout = rollout.map_err(|why| damaged(format!("`{}` ({why})", keys::ROLLOUT)))?;
+    let root = rollout.as_ref().filter(|r| r.stage.is_trial()).and_then(|r| r.plan);
+    let trial = match root {
+        None => None,
+        Some(root) => {
+            let plan = plan(store, root)?;
+            let fleet = fleet_of(store, &plan)?;
+            Some((plan, fleet))
+        }
+    };
+    let (documents, version) = (names.documents()?, version.to_owned());
+    Ok(Loaded {
+        end_revision,
+        end,
+        term,
+        committed,
+        fleet_then,
+        decision_sequence,
+        decision,
+        intents,
+        rollout,
+        trial,
+        documents,
+        candidate,
+        version,
+    })
+}
+
+/// All configurations that were sent, the oldest first.
+///
+/// # Errors
+/// When the store does not answer, or a row is damaged.
+pub fn rollouts(store: &dyn Store) -> Result<Vec<Rollout>, ReadError> {
+    let (_, rows) = store.range(keys::CONFIG)?;
+    let each =
+        rows.iter().map(|(key, row)| decode_rollout(&row.value).map_err(|why| damaged(format!("`{key}` ({why})"))));
+    each.collect()
+}
+
+/// The decision of the committed plan, and where it stands; `end` is that of the journal. It is most often among the last entries: these
+/// are asked for along with the index, and so it takes one question.
+fn decision(store: &dyn Store, id: u64, end: u64) -> Result<(u64, Option<Decision>), ReadError> {
+    const LAST: u64 = 8;
+    let last: Vec<u64> = (end.saturating_sub(LAST) + 1..=end).collect();
+    let names: Vec<String> = iter::once(keys::decision(id)).chain(last.iter().map(|n| keys::journal(*n))).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut rows = store.get_all(&names)?.into_iter();
+    let index = rows.next().flatten().and_then(|row| Some(u64::from_be_bytes(row.value.try_into().ok()?)));
+    let sequence = index.ok_or_else(|| damaged(format!("the index of decision {id}")))?;
+    let row = match last.into_iter().zip(rows).find(|(number, _)| *number == sequence) {
+        Some((_, row)) => row,
+        None => store.get(&keys::journal(sequence))?,
+    };
+    let entry = row.map(|row| history::entry(sequence, &row)).transpose()?;
+    let decision = entry.and_then(|entry| match entry.body {
+        EntryBody::Decision(decision) => Some(decision),
+        EntryBody::Event(_) => None,
+    });
+    Ok((sequence, decision))
+}
+
+/// The head as it stands now, for a write that got no clear answer.
+///
+/// # Errors
+/// When it cannot be read now: then it is not known whether that write was kept.
+pub fn head(store: &dyn Store) -> Result<Head, ReadError> {
+    history::end_at(store).map(|(end, revision)| Head::Is { end, revision })
+}
+
+/// The plan that stands; none before the first.
+///
+/// # Errors
+/// When the store does not answer, or the plan is damaged.
+pub fn committed(store: &dyn Store) -> Result<Option<CommittedPlan>, ReadError> {
+    root_at(store, keys::PLAN)?.map(|root| plan(store, root)).transpose()
+}
+
+fn plan(store: &dyn Store, root: BlobHash) -> Result<CommittedPlan, ReadError> {
+    decode_committed_plan(&body(store, root)?).map_err(|why| damaged(format!("the plan ({why})")))
+}
+
+fn fleet_of(store: &dyn Store, committed: &CommittedPlan) -> Result<Fleet, ReadError> {
+    decode_fleet(&body(store, committed.fleet_blob)?).map_err(|why| damaged(format!("the fleet ({why})")))
+}
+
+#[cfg(test)]
+#[path = "persist_tests.rs"]
+mod tests;
