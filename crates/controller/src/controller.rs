@@ -9,19 +9,20 @@ use crate::observe::names::Names;
 use crate::observe::reports::Reports;
 use crate::observe::window::Window;
 use crate::protocol::effect::{Denial, DenialKind, Effect};
-use crate::protocol::input::{Input, LoadIn, Loaded, Now};
-use crate::reconcile::committer::{Change, Hold, Pending};
+use crate::protocol::input::{Input, LoadIn, Loaded, Now, StoreState};
+use crate::reconcile::committer::{Hold, Pending};
 use crate::reconcile::election::Part;
 use crate::reconcile::findings::Senses;
-use crate::reconcile::requests::{Asker, Waiting};
 use crate::reconcile::rollouts::Rollouts;
+use crate::state::change::{Asker, Change, Waiting};
+use crate::state::current::Live;
 use crate::state::intents::{self, Override};
-use crate::state::model::{LastDecision, Model, StoreState};
+use crate::state::model::{LastDecision, Model};
 use crate::state::stages::Word;
-use crate::storage::journal::Journal;
+use crate::storage::journal::{Journal, event};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Intents, Mask, Millis, Mono, Plan, PodView, State, Subject, View, Wall};
+use tidegate_domain::{Fleet, Intents, Millis, Mono, Plan, PodView, State, View, Wall};
 use tidegate_store::record::{Event, EventKind};
 
 /// A cycle runs at least so often, for staleness and alarms.
@@ -30,15 +31,6 @@ const BEAT: Millis = Millis(1_000);
 const ASKS_MAX: usize = 64;
 /// Generations whose decision is known; edges that speak of an older one are far behind.
 const DECISIONS_MAX: usize = 256;
-
-/// Fleet, policy and what follows from both.
-#[derive(Debug, Clone)]
-pub(crate) struct Live {
-    pub(crate) fleet: Arc<Fleet>,
-    pub(crate) mask: Arc<Mask>,
-    /// Losses without a plan that serves everything, in sentences.
-    pub(crate) gaps: Arc<Vec<String>>,
-}
 
 /// The one owner of what was decided.
 #[derive(Debug, Default)]
@@ -462,9 +454,4 @@ impl Controller {
             store: self.store.clone(),
         })
     }
-}
-
-/// The event of `kind` that `subject` caused.
-pub(crate) fn event(subject: &str, reason: &str, kind: EventKind) -> Event {
-    Event { subject: Subject(subject.to_owned()), reason: reason.to_owned(), kind, decision: None }
 }

@@ -13,18 +13,16 @@ mod state;
 mod storage;
 
 pub use controller::Controller;
-pub use observe::clusters::ClusterUpdate;
 pub use observe::economy::Economy;
 pub use observe::endpoints::{AddressChange, AddressSet};
 pub use observe::loads::{Connected, DrainPhase, DrainProgress, Loads};
 pub use observe::reports::Unused;
-pub use protocol::effect::{Answer, Denial, DenialKind, Detected, Effect, Told, Trial};
+pub use protocol::effect::{Answer, Claim, Denial, DenialKind, Detected, Effect, Identity, Told, Trial};
 pub use protocol::input::{
-    Ask, Candidate, ClassLoad, EdgeHere, EndpointLoad, EndpointLoads, First, Head, Input, Led, LoadIn, Loaded, Now,
-    PlaceLoad, RampAsk, ReportIn, Stored, Ticket, Tried,
+    Ask, Candidate, ClassLoad, ClusterUpdate, EdgeHere, EndpointLoad, EndpointLoads, First, Head, Input, Led, LoadIn,
+    Loaded, Now, PlaceLoad, RampAsk, ReportIn, StoreState, Stored, Ticket, Tried,
 };
-pub use reconcile::election::{Claim, Identity};
-pub use state::model::{AlarmLine, AtEdges, LastDecision, Model, StoreState};
+pub use state::model::{AlarmLine, AtEdges, LastDecision, Model};
 pub use state::stages;
 pub use state::what_if::{Foreseen, Later, Repriced, WhatIf};
 pub use storage::journal::told_again;

@@ -1,26 +1,12 @@
 //! The last report of each cluster agent, by name, so that it outlives configuration changes.
 
+use crate::protocol::input::ClusterUpdate;
 use std::collections::BTreeMap;
 use tidegate_domain::{ClusterObservation, DeploymentName, Fleet, Millis, Mono, Name, PodView, PoolObservation};
 
 const FRESH: Millis = ClusterObservation::FRESH;
 /// The first plan of an empty store waits at most this long for the agents, so that it does not favour the fastest.
 const FIRST_PLAN_WAIT: Millis = Millis(10_000);
-
-/// One report of a cluster agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClusterUpdate {
-    /// The cluster.
-    pub cluster: Name,
-    /// The first report of a stream: what earlier streams reported is no longer current.
-    pub first: bool,
-    /// The time since its API last answered; none if it never has, or if this update was read from the store.
-    pub api_age: Option<Millis>,
-    /// The reason why its API does not answer.
-    pub api_error: String,
-    /// The workloads that changed.
-    pub pools: Vec<(DeploymentName, PoolObservation)>,
-}
 
 #[derive(Debug, Default)]
 struct ClusterState {

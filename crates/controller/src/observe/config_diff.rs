@@ -3,7 +3,7 @@
 //! Owns the comparison of two fleets by name. Leaves out what only moves weight between places that serve already (prices,
 //! capacities, rules, the policy) and what only probers use.
 
-use crate::observe::window::Site;
+use crate::observe::sample::Site;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Class, ClassIx, Fleet, Service};
 

@@ -9,7 +9,6 @@
 
 use crate::observe::names::Names;
 use crate::protocol::input::{ClassLoad, LoadIn};
-use crate::state::model::Model;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
@@ -458,19 +457,25 @@ pub struct Connected {
 }
 
 /// Where `drain` stands.
-pub(crate) fn progress(model: &Model, drain: &Drain, connected: &Connected, now: Mono) -> DrainProgress {
-    let fleet = &model.fleet;
+pub(crate) fn progress(
+    loads: &Loads,
+    fleet: &Fleet,
+    plan: Option<&Plan>,
+    drain: &Drain,
+    connected: &Connected,
+    now: Mono,
+) -> DrainProgress {
     let mut left = Vec::new();
-    for split in model.plan.iter().flat_map(|p| &p.splits).filter(|s| concerned(fleet, drain, s.class)) {
+    for split in plan.iter().flat_map(|p| &p.splits).filter(|s| concerned(fleet, drain, s.class)) {
         let share: u16 = split.weights.iter().filter(|w| inside(fleet, drain, w.region)).map(|w| w.share.get()).sum();
         if share > 0 {
             left.push((split.class, split.group, Bps::new(share).unwrap_or(Bps::FULL)));
         }
     }
-    let emptied = model.loads.emptied(drain.id).filter(|_| left.is_empty());
-    let seen = model.loads.seen(&connected.edges, emptied, now, &drained(fleet, drain));
+    let emptied = loads.emptied(drain.id).filter(|_| left.is_empty());
+    let seen = loads.seen(&connected.edges, emptied, now, &drained(fleet, drain));
     let (phase, open, waits) = match (left.is_empty(), emptied) {
-        (false, _) => (DrainPhase::Stepping, seen.open, model.waits_but_for_money()),
+        (false, _) => (DrainPhase::Stepping, seen.open, Vec::new()),
         (true, None) => (DrainPhase::Acking, seen.open, Vec::new()),
         (true, Some(since)) => {
             let of = emptying(&seen, &connected.unheard, (since, now), drain.grace, longest(fleet, drain));

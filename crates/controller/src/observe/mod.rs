@@ -13,6 +13,7 @@ pub(crate) mod members;
 pub(crate) mod names;
 pub(crate) mod outliers;
 pub(crate) mod reports;
+pub(crate) mod sample;
 pub(crate) mod solver;
 pub(crate) mod sorted;
 pub(crate) mod window;

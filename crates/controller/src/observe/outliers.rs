@@ -2,7 +2,7 @@
 //!
 //! Owns that choice, so that a view holds a few rows and not one per endpoint. Refuses to accuse: the kernel does.
 
-use crate::observe::window::{Row, Site};
+use crate::observe::sample::{Row, Site};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{EndpointIx, EndpointTraffic, Traffic};
 

@@ -5,52 +5,20 @@
 //! `apart`'s.
 
 use crate::observe::baseline::{self, Key, Timed, Times};
-use crate::observe::canary;
 use crate::observe::config_diff::Requests;
 use crate::observe::names::Names;
 use crate::observe::outliers::{self, Apart};
-use crate::observe::sorted;
+use crate::observe::sample::{Row, Site};
+use crate::observe::{canary, sorted};
 use crate::protocol::input::LoadIn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use tidegate_domain::{
-    Blame, ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, RegionIx, ServiceIx, Traffic,
-};
+use tidegate_domain::{Blame, ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, Traffic};
 use tidegate_planner::trial::Fare;
 
 /// Reports of one edge that are kept at the most: an edge that reports more often is cut short.
 const REPORTS_MAX: usize = 32;
 /// Edges that are measured at the most.
 const EDGES_MAX: usize = 20_000;
-
-/// One service in one region.
-pub(crate) type Site = (ServiceIx, RegionIx);
-
-/// What one report says of a place or an endpoint, of all classes together.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Row {
-    pub(crate) issued: u64,
-    pub(crate) errors: u64,
-    timed: Timed,
-}
-
-impl Row {
-    /// What failed now may have been sent before: no more failures than requests.
-    fn new(issued: u64, errors: u64, timed: u64, took: Millis) -> Self {
-        Self { issued: issued.max(errors), errors, timed: (timed, took.0) }
-    }
-    pub(crate) fn add(&mut self, of: Self) {
-        self.issued = self.issued.saturating_add(of.issued);
-        self.errors = self.errors.saturating_add(of.errors);
-        self.timed = (self.timed.0.saturating_add(of.timed.0), self.timed.1.saturating_add(of.timed.1));
-    }
-    fn without(self, of: Self) -> Self {
-        Self {
-            issued: self.issued.saturating_sub(of.issued),
-            errors: self.errors.saturating_sub(of.errors),
-            timed: (self.timed.0.saturating_sub(of.timed.0), self.timed.1.saturating_sub(of.timed.1)),
-        }
-    }
-}
 
 /// What is asked about.
 #[derive(Debug, Clone, Copy)]

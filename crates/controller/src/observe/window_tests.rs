@@ -4,6 +4,7 @@ use super::*;
 use crate::observe::demand::Demand;
 use crate::protocol::input::{ClassLoad, EndpointLoad, EndpointLoads, PlaceLoad};
 use std::time::{Duration, Instant};
+use tidegate_domain::RegionIx;
 use tidegate_domain::{Millis, Name};
 
 fn fleet() -> Fleet {

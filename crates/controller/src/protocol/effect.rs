@@ -1,7 +1,6 @@
 //! What the shell must do. Effects of one input are run in order.
 
 use crate::protocol::input::Ticket;
-use crate::reconcile::election::{Claim, Identity};
 use std::sync::Arc;
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Wall};
 use tidegate_store::record::{BlobHash, Driver};
@@ -86,6 +85,24 @@ pub enum Effect {
         /// In words.
         why: String,
     },
+}
+
+/// What a server is called, and where people ask it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Identity {
+    /// Its name, unique among the servers of a store.
+    pub name: String,
+    /// Its operator API: `http://10.0.0.1:8400`.
+    pub api: String,
+}
+
+/// On what a wish to take over is built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Claim {
+    /// The revision that must still be the one of the driver's row; 0: there must be none; none: whatever it is, for the driver yields.
+    pub row: Option<u64>,
+    /// The highest term that was ever seen: a store that was emptied has forgotten it, and who had it may still write.
+    pub above: u64,
 }
 
 /// How long a finding took.

@@ -1,11 +1,11 @@
 //! Everything that can happen to the controller: one closed enum. Stamped by the shell, never here.
 
-use crate::observe::clusters::ClusterUpdate;
 use crate::policy::Bundle;
-use crate::state::model::StoreState;
+use std::hash::Hash;
 use std::sync::Arc;
 use tidegate_domain::{
-    Arrived, Cause, EndpointIx, Fleet, Millis, Mono, Name, Revision, RttClass, TargetState, VantageSelf, Wall,
+    Arrived, Cause, DeploymentName, EndpointIx, Fleet, Millis, Mono, Name, PoolObservation, Revision, RttClass,
+    TargetState, VantageSelf, Wall,
 };
 use tidegate_store::record::{BlobHash, CommittedPlan, Decision, Driver, KeptBooks, Link, NamedIntents, Rollout};
 
@@ -570,4 +570,42 @@ impl Loaded {
             version: version.to_owned(),
         }
     }
+}
+
+/// How the store does.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum StoreState {
+    /// Writes are kept.
+    #[default]
+    Well,
+    /// Full: safety moves only.
+    Full {
+        /// The store's words.
+        words: String,
+    },
+    /// No answer.
+    Unavailable {
+        /// The store's words.
+        words: String,
+    },
+    /// It was put back from an older copy under running servers, and none of them drives on it.
+    Older {
+        /// What it has forgotten, and what mends that.
+        words: String,
+    },
+}
+
+/// One report of a cluster agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterUpdate {
+    /// The cluster.
+    pub cluster: Name,
+    /// The first report of a stream: what earlier streams reported is no longer current.
+    pub first: bool,
+    /// The time since its API last answered; none if it never has, or if this update was read from the store.
+    pub api_age: Option<Millis>,
+    /// The reason why its API does not answer.
+    pub api_error: String,
+    /// The workloads that changed.
+    pub pools: Vec<(DeploymentName, PoolObservation)>,
 }

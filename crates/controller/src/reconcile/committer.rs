@@ -2,21 +2,22 @@
 //!
 //! Owns what is written together and when the next try is due. Refuses to publish what the store has not kept.
 
-use crate::controller::{Controller, Live};
+use crate::controller::Controller;
 use crate::protocol::effect::{Answer, Denial, DenialKind, Effect, Told};
-use crate::protocol::input::Now;
+use crate::protocol::input::{Now, StoreState};
 use crate::reconcile::election::Part;
-use crate::reconcile::requests::Asker;
 use crate::reconcile::rollouts::OnTrial;
 use crate::reconcile::stored::Phase;
-use crate::state::model::{LastDecision, StoreState};
+use crate::state::change::{Asker, Change, Turn};
+use crate::state::current::Live;
+use crate::state::model::LastDecision;
 use crate::state::stages::Word;
 use crate::storage::journal::{Draft, clip, told_decision};
 use crate::storage::keys;
 use std::sync::Arc;
 use tidegate_domain::{Alarm, CycleInput, CycleOutput, Intents, Millis, Mono, MoveKind, Plan, State};
 use tidegate_store::record::{
-    BlobError, BlobHash, CommittedPlan, Decision, Event, Link, MoveSummary, NamedIntents, Rollout, UnderWay, chunk,
+    BlobError, BlobHash, CommittedPlan, Decision, Link, MoveSummary, NamedIntents, Rollout, UnderWay, chunk,
     chunk_input, encode_committed_plan, encode_named_intents, output_hash,
 };
 
@@ -69,26 +70,6 @@ pub(crate) struct Pending {
     pub(crate) safety: bool,
     /// The senses went on while it was in doubt: what they know is newer than its output.
     pub(crate) sensed: bool,
-}
-
-/// A new fleet and its documents, whole.
-#[derive(Debug, Clone)]
-pub(crate) struct Turn {
-    pub(crate) live: Live,
-    pub(crate) documents: Vec<(String, Vec<u8>)>,
-}
-
-/// What people or time add to a cycle.
-#[derive(Debug, Default)]
-pub(crate) struct Change {
-    pub(crate) turn: Option<Turn>,
-    pub(crate) intents: Option<Intents>,
-    /// The configuration's row, where it turns.
-    pub(crate) rollout: Option<Rollout>,
-    /// Written and told only with the change itself.
-    pub(crate) events: Vec<Event>,
-    /// Who waits for the answer.
-    pub(crate) asked: Option<(Asker, Answer)>,
 }
 
 /// A cycle that was run, and what is to become of it.

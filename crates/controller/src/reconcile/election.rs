@@ -5,10 +5,9 @@
 //! harm: every write compares the term and the end of the journal, and each change of hands writes both anew.
 
 use crate::controller::Controller;
-use crate::protocol::effect::{Denial, DenialKind, Effect};
-use crate::protocol::input::{Led, Loaded, Now, Stored};
+use crate::protocol::effect::{Claim, Denial, DenialKind, Effect, Identity};
+use crate::protocol::input::{Led, Loaded, Now, StoreState, Stored};
 use crate::reconcile::committer::Pending;
-use crate::state::model::StoreState;
 use tidegate_domain::{Millis, Mono};
 use tidegate_store::record::{Driver, EventKind};
 
@@ -28,24 +27,6 @@ const READING: Millis = Millis(10_000);
 
 /// A prober says something each second: who has missed two of these is not heard.
 const QUIET: Millis = Millis(2_000);
-
-/// What a server is called, and where people ask it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Identity {
-    /// Its name, unique among the servers of a store.
-    pub name: String,
-    /// Its operator API: `http://10.0.0.1:8400`.
-    pub api: String,
-}
-
-/// On what a wish to take over is built.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Claim {
-    /// The revision that must still be the one of the driver's row; 0: there must be none; none: whatever it is, for the driver yields.
-    pub row: Option<u64>,
-    /// The highest term that was ever seen: a store that was emptied has forgotten it, and who had it may still write.
-    pub above: u64,
-}
 
 /// The part of this server.
 #[derive(Debug, Default)]

@@ -1,12 +1,12 @@
 //! The switch for automation, the hold on ramps, and what people say of providers' APIs.
 
-use crate::controller::{Controller, Live, event};
+use crate::controller::Controller;
 use crate::protocol::effect::{Answer, Denial, DenialKind};
 use crate::protocol::input::{Now, RampAsk};
-use crate::reconcile::committer::Change;
-use crate::reconcile::requests::{Asked, Asker, REASON_MAX, SUBJECT_MAX};
-use crate::state::intents;
-use crate::storage::journal::clip;
+use crate::state::change::{Asked, Asker, Change};
+use crate::state::current::Live;
+use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
+use crate::storage::journal::{clip, event};
 use tidegate_domain::{ApiWord, Millis, MoveKind, ProviderIx, Subject, Switch, Wall};
 use tidegate_store::record::EventKind;
 

@@ -3,10 +3,11 @@
 //! Owns the joining of a committed plan with what this server has sensed itself. Refuses to forget the senses: whoever takes
 //! over must be able to decide at once.
 
-use crate::controller::{Controller, Live};
+use crate::controller::Controller;
 use crate::observe::names::Names;
 use crate::protocol::effect::Effect;
 use crate::protocol::input::{Candidate, Loaded, Now};
+use crate::state::current::Live;
 use crate::state::model::LastDecision;
 use crate::storage::persist;
 use std::sync::Arc;

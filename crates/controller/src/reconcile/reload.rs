@@ -1,13 +1,14 @@
 //! A new configuration: taken whole or not at all, by all edges or by one first.
 
-use crate::controller::{Controller, Live, event};
+use crate::controller::Controller;
 use crate::observe::canary;
 use crate::observe::config_diff::{self, Changed};
 use crate::protocol::effect::{Answer, Denial, DenialKind};
 use crate::protocol::input::{Candidate, EdgeHere, First, Now};
-use crate::reconcile::committer::{Change, Turn};
-use crate::reconcile::requests::{Asked, Asker, REASON_MAX, SUBJECT_MAX};
-use crate::storage::journal::clip;
+use crate::state::change::{Asked, Asker, Change, Passed, Turn};
+use crate::state::current::Live;
+use crate::state::intents::{REASON_MAX, SUBJECT_MAX};
+use crate::storage::journal::{clip, event};
 use crate::storage::persist;
 use std::sync::Arc;
 use tidegate_domain::{Fleet, Revision, RolloutStage, Subject};
@@ -34,15 +35,6 @@ pub(crate) struct Reload {
     pub(crate) changes: Vec<String>,
     pub(crate) first: First,
     pub(crate) dry_run: bool,
-}
-
-/// A configuration that passed every check, and with what leave.
-#[derive(Debug, Clone)]
-pub(crate) struct Passed {
-    pub(crate) turn: Turn,
-    pub(crate) row: Rollout,
-    pub(crate) yes_remove: bool,
-    pub(crate) accept_gap: bool,
 }
 
 /// Tells whoever sends a configuration what its trial will not show.

@@ -1,39 +1,18 @@
 //! What people ask: resolved against the fleet, judged by the kernel, recorded, then answered.
 
-use crate::controller::{Controller, Live, event};
+use crate::controller::Controller;
 use crate::protocol::effect::{Answer, Denial, DenialKind, Effect};
-use crate::protocol::input::{Ask, Now, Ticket};
-use crate::reconcile::committer::Change;
-use crate::reconcile::reload::{Passed, Reload};
-use crate::state::intents;
+use crate::protocol::input::{Ask, Now};
+use crate::reconcile::reload::Reload;
+use crate::state::change::{Asked, Asker, Change, Waiting};
+use crate::state::current::Live;
+use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
 use crate::state::stages::Word;
-use crate::storage::journal::clip;
+use crate::storage::journal::{clip, event};
 use std::sync::Arc;
 use tidegate_domain::{Drain, Fleet, Millis, Subject, Wall};
 use tidegate_planner::{DrainPreview, DrainRefusal};
 use tidegate_store::record::{EventKind, Place};
-
-/// Reason and subject of a standing drain, in bytes at most: all intents have to fit behind one key.
-pub(crate) const REASON_MAX: usize = 200;
-pub(crate) const SUBJECT_MAX: usize = 64;
-
-/// Who asks, and why.
-#[derive(Debug)]
-pub(crate) struct Asker {
-    /// For the answer; none: a configuration on its way from one edge to all.
-    pub(crate) ticket: Option<Ticket>,
-    pub(crate) by: String,
-    pub(crate) reason: String,
-    /// What is asked, as a noun.
-    pub(crate) asked: String,
-}
-
-/// A question in line.
-#[derive(Debug)]
-pub(crate) struct Waiting {
-    pub(crate) asker: Asker,
-    pub(crate) ask: Ask,
-}
 
 /// A drain as it was asked for.
 #[derive(Debug)]
@@ -220,16 +199,6 @@ impl Controller {
         let change = Change { intents: Some(intents), events, ..Change::default() };
         Ok(Asked::Changes(Box::new(change), answer))
     }
-}
-
-/// What a question comes to.
-pub(crate) enum Asked {
-    /// Nothing changes.
-    Told(Answer),
-    /// This is to be written, then answered so.
-    Changes(Box<Change>, Answer),
-    /// One edge is to have this, then it is answered so. The change is what would make it everybody's.
-    Tries(Box<(Passed, Change)>, Answer),
 }
 
 fn named(place: &str) -> Result<Place, Denial> {

@@ -3,17 +3,15 @@
 //! Owns the trial that is under way, and the rows of all that were sent. Refuses to keep anything waiting that is due: whatever
 //! else changes what edges are told ends the trial. Taking it back needs no store.
 
-use crate::controller::{Controller, event};
+use crate::controller::Controller;
 use crate::observe::canary::{self, Aftermath};
 use crate::protocol::effect::{Answer, Denial, DenialKind, Effect, Trial};
 use crate::protocol::input::{LoadIn, Now, Tried};
-use crate::reconcile::committer::{Bodies, Change, Outcome, Pending};
-use crate::reconcile::reload::Passed;
-use crate::reconcile::requests::{Asked, Asker};
+use crate::reconcile::committer::{Bodies, Outcome, Pending};
+use crate::state::change::{Asked, Asker, Change, Passed};
 use crate::state::stages::{self, Word};
-use crate::storage::journal::{clip, told_decision};
-use crate::storage::keys;
-use crate::storage::persist;
+use crate::storage::journal::{clip, event, told_decision};
+use crate::storage::{keys, persist};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::RolloutStage::{Back, Taken, Trying, Watched};

@@ -5,10 +5,9 @@
 
 use crate::controller::Controller;
 use crate::protocol::effect::{Denial, DenialKind, Effect};
-use crate::protocol::input::{Head, Now, Stored};
+use crate::protocol::input::{Head, Now, StoreState, Stored};
 use crate::reconcile::committer::{HOLD, HOLD_SAFETY, Pending};
 use crate::reconcile::election::Part;
-use crate::state::model::StoreState;
 use tidegate_domain::{Millis, Mono};
 
 /// A write without an answer for so long is in doubt: a disk that hangs must not stop the senses.

@@ -1,7 +1,7 @@
 //! Standing intents: what people asked for, kept by id, ended by time.
 
-use crate::controller::event;
 use crate::protocol::effect::{Denial, DenialKind};
+use crate::storage::journal::event;
 use std::collections::BTreeMap;
 use tidegate_domain::{
     ApiWord, Automation, Drain, Fleet, Intents, Millis, MoveKind, Name, ProviderIx, RegionName, Restore, Scope,
@@ -14,6 +14,9 @@ pub(crate) const ABORT_LASTS: Millis = Millis(3_600_000);
 /// Drains that may stand at once, and restores: together they have to fit behind one key of the store.
 pub(crate) const DRAINS_MAX: usize = 100;
 const RESTORES_MAX: usize = 50;
+/// Reason and subject of a standing drain, in bytes at most: all intents have to fit behind one key.
+pub(crate) const REASON_MAX: usize = 200;
+pub(crate) const SUBJECT_MAX: usize = 64;
 /// Drains that one write ends; more end with the next.
 const EXPIRED_MAX: usize = 8;
 /// An override's end is announced so long before it.

@@ -1,5 +1,7 @@
 //! The committed state, pending changes to it, and the snapshot that readers get.
 
+pub(crate) mod change;
+pub(crate) mod current;
 pub(crate) mod intents;
 pub(crate) mod model;
 pub mod stages;

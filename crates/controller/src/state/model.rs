@@ -1,8 +1,9 @@
 //! What readers get: one immutable picture after every step, never the controller itself.
 
 use crate::observe::economy::Economy;
-use crate::observe::loads::{self, Connected, DrainProgress, Loads};
+use crate::observe::loads::{self, Connected, DrainPhase, DrainProgress, Loads};
 use crate::observe::reports::Unused;
+use crate::protocol::input::StoreState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{
@@ -35,29 +36,6 @@ pub struct LastDecision {
     pub summary: String,
     /// When every edge then connected had acknowledged it.
     pub acked: Option<Mono>,
-}
-
-/// How the store does.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum StoreState {
-    /// Writes are kept.
-    #[default]
-    Well,
-    /// Full: safety moves only.
-    Full {
-        /// The store's words.
-        words: String,
-    },
-    /// No answer.
-    Unavailable {
-        /// The store's words.
-        words: String,
-    },
-    /// It was put back from an older copy under running servers, and none of them drives on it.
-    Older {
-        /// What it has forgotten, and what mends that.
-        words: String,
-    },
 }
 
 /// What the edges measured, as the last cycle read it.
@@ -163,7 +141,11 @@ impl Model {
     /// Where a standing drain is.
     #[must_use]
     pub fn drain_progress(&self, drain: &Drain, connected: &Connected, now: Mono) -> DrainProgress {
-        loads::progress(self, drain, connected, now)
+        let mut progress = loads::progress(&self.loads, &self.fleet, self.plan.as_deref(), drain, connected, now);
+        if progress.phase == DrainPhase::Stepping {
+            progress.waits = self.waits_but_for_money();
+        }
+        progress
     }
 
     /// For each kind of override the next moment at which one ends by itself: `drain`, `safety_pause`, `economic_pause`,
@@ -189,7 +171,7 @@ impl Model {
         all
     }
 
-    pub(crate) fn waits_but_for_money(&self) -> Vec<String> {
+    fn waits_but_for_money(&self) -> Vec<String> {
         self.waits_for(|reason| !matches!(reason, Reason::Weighed(_)))
     }
 

@@ -19,6 +19,11 @@ const TEXT_MAX: usize = 1_024;
 /// Losses without a plan that a reload's entry names; `status` lists all.
 const GAPS_MAX: usize = 16;
 
+/// The event of `kind` that `subject` caused.
+pub(crate) fn event(subject: &str, reason: &str, kind: EventKind) -> Event {
+    Event { subject: Subject(subject.to_owned()), reason: reason.to_owned(), kind, decision: None }
+}
+
 /// Events that wait for the journal.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {

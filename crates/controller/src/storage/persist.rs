@@ -2,8 +2,8 @@
 //!
 //! Owns the keys' use and their order; all calls block. Refuses to open a store, and to guess what a damaged one held.
 
+use crate::protocol::effect::{Claim, Identity};
 use crate::protocol::input::{Candidate, Head, Input, Led, Loaded, Stored};
-use crate::reconcile::election::{Claim, Identity};
 use crate::storage::history::{self, ReadError};
 use crate::storage::keys;
 use std::collections::BTreeMap;
