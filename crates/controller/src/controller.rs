@@ -18,15 +18,14 @@ use crate::state::change::{Asker, Change, Waiting};
 use crate::state::current::Live;
 use crate::state::intents::{self, Override};
 use crate::state::model::{LastDecision, Model};
+use crate::state::schedule::Schedule;
 use crate::state::stages::Word;
-use crate::storage::journal::{Journal, event};
+use crate::storage::outbox::Outbox;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Intents, Millis, Mono, Plan, PodView, State, View, Wall};
-use tidegate_store::record::{Event, EventKind};
+use tidegate_domain::{Fleet, Intents, Mono, Plan, PodView, State, View};
+use tidegate_store::record::EventKind;
 
-/// A cycle runs at least so often, for staleness and alarms.
-const BEAT: Millis = Millis(1_000);
 /// Questions that may wait; one more is refused.
 const ASKS_MAX: usize = 64;
 /// Generations whose decision is known; edges that speak of an older one are far behind.
@@ -54,7 +53,6 @@ pub struct Controller {
     members: Members,
     /// The newest generation that all edges hold.
     acked: u64,
-    pub(crate) journal: Journal,
     pub(crate) pending: Option<Pending>,
     pub(crate) asks: VecDeque<Waiting>,
     pub(crate) end_revision: u64,
@@ -80,19 +78,14 @@ pub struct Controller {
     pub(crate) refused: u64,
     pub(crate) held: u64,
     pub(crate) superseded: u64,
-    /// What the next call returns.
-    pub(crate) out: Vec<Effect>,
     /// Another server has the store: nothing is decided any more.
     pub(crate) stopped: bool,
     /// Whether this server drives.
     pub(crate) part: Part,
     /// Ends of overrides that were announced; those that no longer stand are forgotten.
     announced: BTreeSet<Override>,
-    pub(crate) cycled: Mono,
-    cycled_at: Wall,
-    pub(crate) cycles: u64,
-    dirty: bool,
-    numbers: u64,
+    pub(crate) out: Outbox,
+    pub(crate) schedule: Schedule,
 }
 
 impl Controller {
@@ -108,7 +101,7 @@ impl Controller {
             Input::Loaded(loaded) => self.load(*loaded, now),
             Input::Report(report) => {
                 if let Some(live) = &self.live {
-                    self.dirty |= self.reports.take(&live.fleet, report, now.mono) == Ok(true);
+                    self.schedule.dirty |= self.reports.take(&live.fleet, report, now.mono) == Ok(true);
                 }
             }
             Input::Cluster(update) => self.clusters.update(update, now.mono),
@@ -119,24 +112,24 @@ impl Controller {
             Input::Ask { ticket, by, reason, ask } => {
                 let asker = Asker { ticket: Some(ticket), by, reason, asked: ask.noun() };
                 if let Some(denial) = self.not_here(now) {
-                    self.deny(&asker, denial);
-                    return std::mem::take(&mut self.out);
+                    asker.deny(denial, &mut self.out);
+                    return self.out.take();
                 }
                 match self.no_ear() {
-                    Some(denial) if self.live.is_none() || self.stopped => self.deny(&asker, denial),
+                    Some(denial) if self.live.is_none() || self.stopped => asker.deny(denial, &mut self.out),
                     Some(denial) => self.refuse(&asker, denial, now),
                     None => self.asks.push_back(Waiting { asker, ask }),
                 }
             }
             Input::Refused { by, reason, asked, why } => {
-                self.note(now, &by, &reason, EventKind::Refused { asked, why });
+                self.out.note(now, &by, &reason, EventKind::Refused { asked, why });
             }
             Input::Joined { vantage } => {
-                self.note(now, vantage.as_str(), "", EventKind::ProberJoined { vantage: vantage.clone() });
+                self.out.note(now, vantage.as_str(), "", EventKind::ProberJoined { vantage: vantage.clone() });
             }
             Input::Noticed { by, reason, endpoint, lasting } => self.noticed(&by, &reason, &endpoint, lasting, now),
             Input::Found { about, finding, evidence } => {
-                self.note(now, "server", "", EventKind::FindingChanged { about, finding, stands: true, evidence });
+                self.out.note(now, "server", "", EventKind::FindingChanged { about, finding, stands: true, evidence });
             }
             Input::Stored { number, answer } => self.stored(number, answer, now),
             Input::Head { number, head } => self.head(number, &head, now),
@@ -145,7 +138,7 @@ impl Controller {
                 let tries = self.on_trial(&node);
                 let decision = tries.or_else(|| self.decisions.iter().find(|d| d.0 == generation).map(|d| d.1));
                 let said = format!("{resource_type}: {words}");
-                self.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
+                self.out.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
                 if tries.is_some() {
                     self.said(Word::Refused, &said, now);
                 }
@@ -153,7 +146,7 @@ impl Controller {
             Input::Members(heard) => {
                 let none = Fleet::default();
                 let fleet = self.live.as_ref().map_or(&none, |live| &*live.fleet);
-                self.dirty |= self.members.take(fleet, heard, now.mono);
+                self.schedule.dirty |= self.members.take(fleet, heard, now.mono);
             }
             Input::Progress { generation, acked, outstanding } => self.progress(generation, acked, &outstanding, now),
             Input::Trial { id, seen } => self.tried(id, seen, now),
@@ -164,13 +157,13 @@ impl Controller {
             Input::Beaten { number, answer } => self.beaten(number, &answer, now),
             Input::Tick => {}
         }
-        std::mem::take(&mut self.out)
+        self.out.take()
     }
 
     /// Decides once on all that is known, and says what to do. While a write is under way it decides nothing.
     pub fn step(&mut self, now: Now) -> Vec<Effect> {
         if self.live.is_some() && !self.stopped {
-            if self.due(now)
+            if self.schedule.due(now)
                 && let Some(live) = &self.live
             {
                 self.clusters.expect(&live.fleet, now.mono);
@@ -183,7 +176,7 @@ impl Controller {
             self.advance(now);
             self.note_drains(now);
         }
-        std::mem::take(&mut self.out)
+        self.out.take()
     }
 
     /// When `step` should be called though nothing happens; none: only an input helps.
@@ -191,12 +184,12 @@ impl Controller {
     pub fn next_deadline(&self) -> Option<Mono> {
         self.live.as_ref().filter(|_| !self.stopped)?;
         let next = match &self.pending {
-            Some(pending) => pending.again_at(self.beat()),
+            Some(pending) => pending.again_at(self.schedule.beat()),
             // A question waits: the next step is due as soon as this one has ended.
-            None if !self.asks.is_empty() => self.cycled,
-            None => self.beat(),
+            None if !self.asks.is_empty() => self.schedule.cycled,
+            None => self.schedule.beat(),
         };
-        let weighs = self.weighs_at().map(|at| at.max(self.cycled));
+        let weighs = self.weighs_at().map(|at| at.max(self.schedule.cycled));
         [Some(next), self.part_due(), weighs].into_iter().flatten().min()
     }
 
@@ -223,28 +216,19 @@ impl Controller {
         }
     }
 
-    fn beat(&self) -> Mono {
-        let beat = self.cycled + BEAT;
-        self.senses.wake.map_or(beat, |w| w.max(self.cycled + Millis(1)).min(beat))
-    }
-
-    pub(crate) fn due(&self, now: Now) -> bool {
-        self.dirty || self.beat() <= now.mono
-    }
-
     fn advance(&mut self, now: Now) {
         if !self.drives() {
             self.leave_trial(now);
-            if self.due(now) {
+            if self.schedule.due(now) {
                 self.sense(now);
             }
             return;
         }
         let first = self.live.as_ref().filter(|_| self.state.plan.is_none() && self.asks.is_empty());
         if self.pending.is_none() && first.is_some_and(|live| self.clusters.are_awaited(&live.fleet, now.mono)) {
-            if self.due(now) {
+            if self.schedule.due(now) {
                 self.keep_edges(&self.view(&self.intents, now), false, now.mono);
-                self.unmark(now);
+                self.schedule.unmark(now);
             }
             return;
         }
@@ -255,7 +239,7 @@ impl Controller {
         self.announce(now);
         let waits = self.hold.ordinary(now) || self.rollouts.trial.is_some();
         let expiry = if waits { None } else { self.expiry(now) };
-        if expiry.is_some() || self.due(now) {
+        if expiry.is_some() || self.schedule.due(now) {
             // What is due goes first: no safety move waits behind what people ask.
             self.decide(expiry.unwrap_or_default(), now);
         } else if self.asks.is_empty() {
@@ -287,34 +271,6 @@ impl Controller {
         } else {
             None
         }
-    }
-
-    /// Sees to it that the next step runs a cycle.
-    pub(crate) fn mark(&mut self) {
-        self.dirty = true;
-    }
-
-    pub(crate) fn unmark(&mut self, now: Now) {
-        self.dirty = false;
-        (self.cycled, self.cycled_at) = (now.mono, now.wall);
-        self.cycles += 1;
-    }
-
-    pub(crate) fn number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
-    }
-
-    /// Puts an event in line for the journal and tells followers.
-    pub(crate) fn note(&mut self, now: Now, subject: &str, reason: &str, kind: EventKind) {
-        let told = self.journal.note(now, event(subject, reason, kind));
-        self.out.push(Effect::Tell(told));
-    }
-
-    /// The same of something that belongs to a decision.
-    pub(crate) fn note_of(&mut self, now: Now, subject: &str, decision: Option<u64>, kind: EventKind) {
-        let told = self.journal.note(now, Event { decision, ..event(subject, "", kind) });
-        self.out.push(Effect::Tell(told));
     }
 
     /// Remembers which decision a generation came of: what edges say names the generation.
@@ -376,7 +332,7 @@ impl Controller {
             soon.iter().filter(|(which, _)| !self.announced.contains(which)).map(|(_, text)| text.clone()).collect();
         self.announced = soon.into_iter().map(|(which, _)| which).collect();
         for alarm in fresh {
-            self.note(now, "expiry", "", EventKind::AlarmRaised { alarm });
+            self.out.note(now, "expiry", "", EventKind::AlarmRaised { alarm });
         }
     }
 
@@ -400,7 +356,7 @@ impl Controller {
             generation,
         };
         self.out.push(Effect::Acked { decision: id, after });
-        self.note_of(now, "edges", Some(id), kind);
+        self.out.note_of(now, "edges", Some(id), kind);
     }
 
     fn load(&mut self, loaded: Loaded, now: Now) {
@@ -409,11 +365,11 @@ impl Controller {
         }
         let (term, version) = (loaded.term, loaded.version.clone());
         let gone = self.stand(loaded, now);
-        self.note(now, "server", "", EventKind::Started { version });
+        self.out.note(now, "server", "", EventKind::Started { version });
         if matches!(self.part, Part::Alone) {
             self.take_term("server", term + 1, &gone, now);
         }
-        self.mark();
+        self.schedule.mark();
     }
 
     /// The picture for readers; none before the store is loaded.
@@ -442,16 +398,24 @@ impl Controller {
             rollouts: self.rollouts.ended,
             alarms: self.senses.alarms.clone(),
             gaps: Arc::clone(&live.gaps),
-            cycled: self.cycled,
-            cycled_at: self.cycled_at,
-            cycles: self.cycles,
+            cycled: self.schedule.cycled,
+            cycled_at: self.schedule.cycled_at,
+            cycles: self.schedule.cycles,
             refused: self.refused,
             held: self.held,
             superseded: self.superseded,
             lost_members: self.members.lost(&live.fleet),
             unused: self.reports.unused.clone(),
-            journal_dropped: self.journal.dropped,
+            journal_dropped: self.out.journal.dropped,
             store: self.store.clone(),
         })
+    }
+
+    /// Rejects a request. A canary's promotion has no caller to answer, so the canary is rolled back instead.
+    pub(crate) fn refuse(&mut self, asker: &Asker, denial: Denial, now: Now) {
+        if asker.ticket.is_none() {
+            return self.said(Word::Declined, &denial.describe(), now);
+        }
+        asker.refuse(denial, &mut self.out, now);
     }
 }

@@ -13,7 +13,8 @@ use tidegate_domain::{
     Arrived, Books, ClassIx, EndpointIx, Fact, Fleet, GroupIx, MilliRps, Millis, Mono, PicoDollars, Quote, RegionIx,
     Unbelieved, Wall, Weighed,
 };
-use tidegate_planner::weigh::{self, Problem, Proposal, Scene};
+use tidegate_planner::weigh;
+use tidegate_planner::weigh::{Problem, Proposal, Scene};
 use tidegate_store::record::{EventKind, KeptBooks};
 
 /// No notice and no demand counts for longer: by then the probes and the edges know better.
@@ -147,14 +148,14 @@ impl Controller {
         }
         // A price waits for its tick; a notice does not.
         if economy.weighed.evicted.len() != before {
-            self.mark();
+            self.schedule.mark();
         }
     }
 
     pub(crate) fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
         let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
         let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
-        self.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
+        self.out.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
     }
 
     /// Books of before a restart count where they are longer than those that were begun since.
@@ -178,7 +179,7 @@ impl Controller {
             let economy = Arc::make_mut(&mut self.economy);
             economy.notices.retain(|_, until| *until > now.wall);
             economy.weighed.evicted = economy.evicted(&live.fleet);
-            self.mark();
+            self.schedule.mark();
         }
         let due = self.weighs_at().filter(|at| *at <= now.mono);
         let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
@@ -189,7 +190,7 @@ impl Controller {
         // Ticks that were slept through are not booked: nobody saw their prices.
         economy.next = if economy.weighings > 0 && due + tick > now.mono { due + tick } else { now.mono + tick };
         economy.weigh(scene, tick);
-        self.mark();
+        self.schedule.mark();
     }
 
     /// The market and the books, without the cost of a whole [`crate::Model`].

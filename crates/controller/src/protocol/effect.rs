@@ -236,4 +236,11 @@ impl Denial {
     pub(crate) fn new(kind: DenialKind, why: impl Into<String>, lift: impl Into<String>) -> Self {
         Self { kind, why: why.into(), lift: lift.into(), details: Vec::new(), elsewhere: None }
     }
+
+    /// The reason, details and remedy in one line.
+    pub(crate) fn describe(&self) -> String {
+        let details = if self.details.is_empty() { String::new() } else { format!(": {}", self.details.join("; ")) };
+        let lift = if self.lift.is_empty() { String::new() } else { format!(" ({})", self.lift) };
+        format!("{}{details}{lift}", self.why)
+    }
 }

@@ -109,7 +109,7 @@ impl Controller {
         self.keep_edges(&input.view, change.turn.is_some(), now.mono);
         // Made again where it is refused, which is rare: a copy would cost every cycle.
         let cycle = || tidegate_planner::cycle(&input);
-        self.unmark(now);
+        self.schedule.unmark(now);
         let output = match tidegate_planner::authorize(&input, cycle()) {
             Ok(authorized) => authorized.into_inner(),
             Err(refusal) => return self.not_authorised(change, &input, cycle(), refusal.to_string(), now),
@@ -161,7 +161,7 @@ impl Controller {
     fn not_authorised(&mut self, change: Change, input: &CycleInput, output: CycleOutput, fault: String, now: Now) {
         self.refused += 1;
         if let Some((asker, _)) = change.asked {
-            self.mark();
+            self.schedule.mark();
             let lift =
                 "nothing was changed; ask for less at a time, and report this: the planner and its checker disagree";
             return self.refuse(&asker, Denial::new(DenialKind::Checker, fault, lift), now);
@@ -179,7 +179,7 @@ impl Controller {
         let (input, _) = self.cycle_input(&live, &Change::default(), now);
         self.keep_edges(&input.view, false, now.mono);
         let output = tidegate_planner::cycle(&input);
-        self.unmark(now);
+        self.schedule.unmark(now);
         self.adopt(standing(&input, output), now);
     }
 
@@ -193,7 +193,7 @@ impl Controller {
         }
         // A store that was emptied under this server has forgotten what people asked for.
         let intents = intents.or_else(|| (!self.intents_stored).then(|| self.intents.clone()));
-        let mut draft = self.journal.draft(now, events);
+        let mut draft = self.out.journal.draft(now, events);
         let filled = self.fill(&mut draft, turn.as_ref(), intents.as_ref(), &outcome);
         let Outcome { input, output, safety, .. } = outcome;
         let (bodies, decision, documents) = match filled {
@@ -218,7 +218,7 @@ impl Controller {
             asked,
             safety,
             rows: rollout.into_iter().collect(),
-            ..Pending::of_events(self.number())
+            ..Pending::of_events(self.out.number())
         };
         self.send(draft, bodies, pending, now);
     }
@@ -309,11 +309,11 @@ impl Controller {
 
     /// Writes waiting events when nothing else is to be written.
     pub(crate) fn flush(&mut self, now: Now) {
-        if self.journal.is_empty() || self.pending.is_some() || self.hold.ordinary(now) {
+        if self.out.journal.is_empty() || self.pending.is_some() || self.hold.ordinary(now) {
             return;
         }
-        let draft = self.journal.draft(now, Vec::new());
-        let number = self.number();
+        let draft = self.out.journal.draft(now, Vec::new());
+        let number = self.out.number();
         self.send(draft, Bodies::default(), Pending::of_events(number), now);
     }
 
@@ -326,7 +326,7 @@ impl Controller {
         }
         draft.puts.push((keys::END.to_owned(), keys::encode_end(&draft.end)));
         draft.puts.extend(self.config_rows(&mut pending, now));
-        self.journal.sent(&draft);
+        self.out.journal.sent(&draft);
         (pending.end, pending.told, pending.phase) = (draft.end, draft.told, Phase::UnderWay(now.mono));
         let (number, safety, end_revision) = (pending.number, pending.safety, self.end_revision);
         self.pending = Some(pending);
@@ -342,7 +342,7 @@ impl Controller {
             self.store = StoreState::Well;
             self.hold.ordinary = None;
         }
-        self.journal.kept(pending.end);
+        self.out.journal.kept(pending.end);
         self.documents_stored |= pending.documents;
         self.rollouts.kept(&pending.rows);
         self.out.extend(pending.told.into_iter().map(Effect::Tell));
@@ -368,7 +368,7 @@ impl Controller {
             }
         }
         if let Some((asker, answer)) = pending.asked {
-            self.grant(&asker, answer);
+            asker.grant(answer, &mut self.out);
         }
     }
 
@@ -418,7 +418,7 @@ impl Controller {
             pools,
         };
         let (verdicts, report) = ((*self.senses.verdicts).clone(), (*self.senses.report).clone());
-        CycleOutput { state, verdicts, report, wake: self.senses.wake }
+        CycleOutput { state, verdicts, report, wake: self.schedule.wake }
     }
 
     fn committed(&mut self, decision: &Decision, plan: Plan, (sequence, cycled): (u64, Mono), now: Now) {

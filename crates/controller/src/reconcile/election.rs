@@ -101,7 +101,7 @@ impl Controller {
     pub fn among(me: Identity) -> Self {
         let mut follower = Self::default();
         follower.part = Part::Follows { me, seen: Seen::default(), again: Mono(0), doubts: false };
-        follower.journal.abandon();
+        follower.out.journal.abandon();
         follower
     }
 
@@ -115,14 +115,14 @@ impl Controller {
     #[must_use]
     pub fn driver(&self) -> Option<Driver> {
         match &self.part {
-            Part::Follows { me, seen, .. } => seen.driver(me, self.cycled).cloned(),
+            Part::Follows { me, seen, .. } => seen.driver(me, self.schedule.cycled).cloned(),
             Part::Drives { me, yields, .. } => Some(self.row(me, *yields)),
             Part::Alone => None,
         }
     }
 
     fn row(&self, Identity { name, api }: &Identity, yields: bool) -> Driver {
-        Driver { term: self.term, beat: self.cycles, name: name.clone(), api: api.clone(), yields }
+        Driver { term: self.term, beat: self.schedule.cycles, name: name.clone(), api: api.clone(), yields }
     }
 
     /// Where to go instead, for a person who asks one that follows; where nobody drives, why.
@@ -156,7 +156,7 @@ impl Controller {
     /// What the part asks for now: a beat, or to take over. A driver that no longer hears its probers sees no outage: its beats say so,
     /// and one that does hear them takes over. Where nobody does, it goes on.
     pub(crate) fn play_part(&mut self, now: Now) {
-        let (number, hears) = (self.number(), self.hears_probers(now));
+        let (number, hears) = (self.out.number(), self.hears_probers(now));
         match &mut self.part {
             Part::Alone => {}
             Part::Follows { me, seen, again, doubts } => {
@@ -225,7 +225,7 @@ impl Controller {
             return;
         }
         self.stand(loaded, now);
-        self.mark();
+        self.schedule.mark();
     }
 
     /// The answer to a wish to take over.
@@ -255,7 +255,7 @@ impl Controller {
                 let all = vec![Some(now.mono); self.state.moved.len()];
                 let state = std::sync::Arc::make_mut(&mut self.state);
                 (state.moved, state.forced) = (all.clone(), all);
-                self.mark();
+                self.schedule.mark();
             }
             // Somebody else's beat, or a change of hands, came first: the row will be seen.
             Led::Refused => *again = now.mono + BEAT,
@@ -288,12 +288,12 @@ impl Controller {
     /// The journal is this server's from now on.
     pub(crate) fn take_term(&mut self, who: &str, term: u64, gone: &[u64], now: Now) {
         (self.term, self.term_seen) = (term, self.term_seen.max(term));
-        self.journal.elsewhere = false;
-        self.note(now, who, "", EventKind::TermTaken { term });
+        self.out.journal.elsewhere = false;
+        self.out.note(now, who, "", EventKind::TermTaken { term });
         self.take_back_orphan(now);
         for id in gone {
             let alarm = format!("drain #{id} has ended: the fleet no longer has its place");
-            self.note(now, "server", "", EventKind::AlarmRaised { alarm });
+            self.out.note(now, "server", "", EventKind::AlarmRaised { alarm });
         }
     }
 
@@ -309,14 +309,14 @@ impl Controller {
         // Whoever drives now takes it back, and puts that on record.
         self.end_trial(now);
         self.rollouts.forget();
-        self.journal.abandon();
+        self.out.journal.abandon();
         let askers = pending.and_then(|p| p.asked).map(|(asker, _)| asker).into_iter();
         let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
         for asker in askers.chain(waiting) {
             let why = "another server has taken over before this was recorded";
-            self.deny(&asker, Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"));
+            asker.deny(Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"), &mut self.out);
         }
         self.out.push(Effect::Follow);
-        self.mark();
+        self.schedule.mark();
     }
 }

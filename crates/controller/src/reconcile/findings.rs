@@ -15,7 +15,6 @@ use tidegate_store::record::EventKind;
 pub(crate) struct Senses {
     pub(crate) verdicts: Arc<Vec<Verdict>>,
     pub(crate) report: Arc<Report>,
-    pub(crate) wake: Option<Mono>,
     pub(crate) alarms: Vec<AlarmLine>,
     pub(crate) at_edges: Arc<AtEdges>,
     pub(crate) pods: Arc<PodView>,
@@ -95,7 +94,7 @@ impl Controller {
             if changed || (self.senses.anew && is_news(&live.fleet, &state, verdict)) {
                 let (accused, to) = (live.fleet.accused_name(verdict.accused), verdict.health);
                 let evidence = verdict.evidence(&live.fleet, &found);
-                self.note_of(
+                self.out.note_of(
                     now,
                     "electorate",
                     Some(decision),
@@ -110,7 +109,7 @@ impl Controller {
         self.state = Arc::new(state);
         self.senses.verdicts = Arc::new(verdicts);
         self.senses.report = Arc::new(report);
-        self.senses.wake = wake;
+        self.schedule.wake = wake;
     }
 
     /// Tells what was found anew and what is over. By name: a reload changes nothing in it.
@@ -121,7 +120,7 @@ impl Controller {
             if self.senses.anew || !self.senses.findings.contains(&key) {
                 let (about, finding, evidence) = (key.0.clone(), f.word.to_owned(), f.evidence.clone());
                 let kind = EventKind::FindingChanged { about, finding, stands: true, evidence };
-                self.note_of(now, "electorate", Some(decision), kind);
+                self.out.note_of(now, "electorate", Some(decision), kind);
             }
             standing.insert(key);
         }
@@ -129,7 +128,7 @@ impl Controller {
             if !self.senses.findings.contains(&(about.clone(), word)) {
                 let (finding, evidence) = (word.to_owned(), String::new());
                 let kind = EventKind::FindingChanged { about, finding, stands: false, evidence };
-                self.note_of(now, "electorate", Some(decision), kind);
+                self.out.note_of(now, "electorate", Some(decision), kind);
             }
         }
     }
@@ -142,12 +141,12 @@ impl Controller {
             let text = tidegate_planner::why::alarm_sentence(alarm, fleet);
             let held = standing.iter().find(|s| s.text == text);
             if self.senses.anew || held.is_none() {
-                self.note(now, "kernel", "", EventKind::AlarmRaised { alarm: text.clone() });
+                self.out.note(now, "kernel", "", EventKind::AlarmRaised { alarm: text.clone() });
             }
             lines.push(AlarmLine { alarm: alarm.clone(), since: held.map_or(now.mono, |h| h.since), text });
         }
         for gone in standing.into_iter().filter(|s| lines.iter().all(|l| l.text != s.text)) {
-            self.note(now, "kernel", "", EventKind::AlarmCleared { alarm: gone.text });
+            self.out.note(now, "kernel", "", EventKind::AlarmCleared { alarm: gone.text });
         }
         self.senses.alarms = lines;
     }

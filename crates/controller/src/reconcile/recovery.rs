@@ -21,7 +21,7 @@ impl Controller {
             loaded;
         self.term_seen = self.term_seen.max(loaded.term);
         self.end_revision = end_revision;
-        self.journal.end = end;
+        self.out.journal.end = end;
         // A trial has a decision too, and no plan that stands.
         let (tried, sequence) = rollout.as_ref().map_or((0, 0), |r| (r.decision, r.sequence));
         self.last_decision_sequence = decision_sequence.max(sequence);

@@ -152,7 +152,7 @@ impl Controller {
         changes.extend((left > 0).then(|| format!("and {left} more")));
         Ok(Rollout {
             // The end rises with every one that is kept: no number is given twice.
-            id: self.journal.end.sequence + 1,
+            id: self.out.journal.end.sequence + 1,
             at: now.wall,
             by: Subject(clip(&asker.by, SUBJECT_MAX)),
             reason: clip(&asker.reason, REASON_MAX),

@@ -1,13 +1,12 @@
 //! What people ask: resolved against the fleet, judged by the kernel, recorded, then answered.
 
 use crate::controller::Controller;
-use crate::protocol::effect::{Answer, Denial, DenialKind, Effect};
+use crate::protocol::effect::{Answer, Denial, DenialKind};
 use crate::protocol::input::{Ask, Now};
 use crate::reconcile::reload::Reload;
 use crate::state::change::{Asked, Asker, Change, Waiting};
 use crate::state::current::Live;
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
-use crate::state::stages::Word;
 use crate::storage::journal::{clip, event};
 use std::sync::Arc;
 use tidegate_domain::{Drain, Fleet, Millis, Subject, Wall};
@@ -55,7 +54,7 @@ impl Controller {
             Ask::Withdraw { id } => self.ask_withdraw(&asker, id, now),
         };
         match change {
-            Ok(Asked::Told(answer)) => self.grant(&asker, answer),
+            Ok(Asked::Told(answer)) => asker.grant(answer, &mut self.out),
             Ok(Asked::Changes(change, answer)) => self.decide(Change { asked: Some((asker, answer)), ..*change }, now),
             Ok(Asked::Tries(tries, answer)) => {
                 let (passed, change) = *tries;
@@ -63,27 +62,6 @@ impl Controller {
             }
             Err(denial) => self.refuse(&asker, denial, now),
         }
-    }
-
-    pub(crate) fn grant(&mut self, asker: &Asker, answer: Answer) {
-        self.out.extend(asker.ticket.map(|ticket| Effect::Answer { ticket, answer: Ok(answer) }));
-    }
-
-    pub(crate) fn deny(&mut self, asker: &Asker, denial: Denial) {
-        self.out.extend(asker.ticket.map(|ticket| Effect::Answer { ticket, answer: Err(denial) }));
-    }
-
-    /// Denies, and puts it on record.
-    pub(crate) fn refuse(&mut self, asker: &Asker, denial: Denial, now: Now) {
-        let details =
-            if denial.details.is_empty() { String::new() } else { format!(": {}", denial.details.join("; ")) };
-        let lift = if denial.lift.is_empty() { String::new() } else { format!(" ({})", denial.lift) };
-        let (asked, why) = (asker.asked.clone(), format!("{}{details}{lift}", denial.why));
-        if asker.ticket.is_none() {
-            return self.said(Word::Declined, &why, now);
-        }
-        self.note(now, &asker.by, &asker.reason, EventKind::Refused { asked, why });
-        self.deny(asker, denial);
     }
 
     fn ask_drain(&mut self, live: &Live, asker: &Asker, wish: &Wish, now: Now) -> Result<Asked, Denial> {
@@ -102,7 +80,7 @@ impl Controller {
         let until = wish.lasting.map(|l| now.wall + l);
         let drain = Drain {
             // The end rises with every drain that is kept: no id is given twice.
-            id: same.map_or(self.journal.end.sequence + 1, |d| d.id),
+            id: same.map_or(self.out.journal.end.sequence + 1, |d| d.id),
             scope,
             service,
             until,
@@ -152,7 +130,7 @@ impl Controller {
             return Err(Denial::new(DenialKind::NotFound, format!("the fleet has no vantage `{vantage}`"), lift));
         };
         let sentence = format!("the token lets one prober in as {vantage}, once");
-        self.note(now, &asker.by, &asker.reason, EventKind::ProberInvited { vantage, until });
+        self.out.note(now, &asker.by, &asker.reason, EventKind::ProberInvited { vantage, until });
         Ok(Asked::Told(Answer { id: 0, sentences: vec![sentence], plans: None, changed: true }))
     }
 

@@ -133,7 +133,7 @@ impl Controller {
         };
         let Rollout { id, to, edge, .. } = passed.row.clone();
         let kind = EventKind::RolloutMoved { id, to, edge: edge.clone(), stage: Trying, words: String::new() };
-        let mut draft = self.journal.draft(now, vec![event(&asked.0.by, &asked.0.reason, kind)]);
+        let mut draft = self.out.journal.draft(now, vec![event(&asked.0.by, &asked.0.reason, kind)]);
         let mut bodies = Bodies::default();
         let outcome = Outcome { live, input, output, moved: true, safety: false, tries: Some(edge) };
         let documents = bodies.keep(&keys::encode_documents(&passed.turn.documents));
@@ -159,7 +159,7 @@ impl Controller {
             classes: BTreeMap::new(),
             passes: false,
         };
-        let mut pending = Pending::of_events(self.number());
+        let mut pending = Pending::of_events(self.out.number());
         (pending.trial, pending.rows) = (Some(Box::new(trial)), vec![row]);
         (pending.decision, pending.asked) = (Some(decision), Some(asked));
         self.send(draft, bodies, pending, now);
@@ -210,7 +210,7 @@ impl Controller {
     fn stands(&mut self, row: Rollout, now: Now) {
         self.rollouts.is_now(&row);
         let Rollout { id, to, edge, stage, why: words, decision, .. } = row;
-        self.note_of(now, "server", Some(decision), EventKind::RolloutMoved { id, to, edge, stage, words });
+        self.out.note_of(now, "server", Some(decision), EventKind::RolloutMoved { id, to, edge, stage, words });
     }
 
     /// A trial that was led by whoever drove before is taken back: what was seen of it is lost. No edge here is served it: what stands
@@ -329,7 +329,7 @@ impl Controller {
 
     fn first_row(&self, now: Now) -> Option<Rollout> {
         Some(Rollout {
-            id: self.journal.end.sequence + 1,
+            id: self.out.journal.end.sequence + 1,
             at: now.wall,
             by: Subject("server".to_owned()),
             reason: String::new(),

@@ -61,7 +61,7 @@ impl Controller {
                 self.pending = Some(pending);
             }
         }
-        self.mark();
+        self.schedule.mark();
     }
 
     /// Who asked is told at once; whether the write was kept is found out without them.
@@ -94,12 +94,12 @@ impl Controller {
                 self.pending = Some(pending);
             }
         }
-        self.mark();
+        self.schedule.mark();
     }
 
     /// A write is under way: only its doubt and the senses go on.
     pub(crate) fn wait_for_store(&mut self, now: Now) {
-        let due = self.due(now);
+        let due = self.schedule.due(now);
         let Some(pending) = &mut self.pending else { return };
         if let Phase::UnderWay(since) = pending.phase {
             if since + OVERDUE > now.mono {
@@ -125,7 +125,7 @@ impl Controller {
     /// The write was not kept: nothing of it is true, and who asked is told.
     fn not_kept(&mut self, pending: Pending, kind: DenialKind, words: &str, now: Now) {
         self.held += u64::from(pending.decision.is_some());
-        self.journal.not_kept();
+        self.out.journal.not_kept();
         if pending.safety {
             self.hold.safety = Some(now.mono + HOLD_SAFETY);
         } else {
@@ -150,7 +150,7 @@ impl Controller {
         let askers = pending.asked.map(|(asker, _)| asker).into_iter();
         let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
         for asker in askers.chain(waiting) {
-            self.deny(&asker, Denial::new(DenialKind::Unavailable, why, "ask the other server"));
+            asker.deny(Denial::new(DenialKind::Unavailable, why, "ask the other server"), &mut self.out);
         }
         self.out.push(Effect::Stop { why: why.to_owned() });
     }

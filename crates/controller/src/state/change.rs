@@ -1,10 +1,11 @@
 //! A change that waits to be committed, and the request that caused it.
 
-use crate::protocol::effect::Answer;
-use crate::protocol::input::{Ask, Ticket};
+use crate::protocol::effect::{Answer, Denial, Effect};
+use crate::protocol::input::{Ask, Now, Ticket};
 use crate::state::current::Live;
+use crate::storage::outbox::Outbox;
 use tidegate_domain::Intents;
-use tidegate_store::record::{Event, Rollout};
+use tidegate_store::record::{Event, EventKind, Rollout};
 
 /// Who asks, and why.
 #[derive(Debug)]
@@ -15,6 +16,23 @@ pub(crate) struct Asker {
     pub(crate) reason: String,
     /// What is asked, as a noun.
     pub(crate) asked: String,
+}
+
+impl Asker {
+    pub(crate) fn grant(&self, answer: Answer, out: &mut Outbox) {
+        out.extend(self.ticket.map(|ticket| Effect::Answer { ticket, answer: Ok(answer) }));
+    }
+
+    pub(crate) fn deny(&self, denial: Denial, out: &mut Outbox) {
+        out.extend(self.ticket.map(|ticket| Effect::Answer { ticket, answer: Err(denial) }));
+    }
+
+    /// Denies, and puts it on record.
+    pub(crate) fn refuse(&self, denial: Denial, out: &mut Outbox, now: Now) {
+        let (asked, why) = (self.asked.clone(), denial.describe());
+        out.note(now, &self.by, &self.reason, EventKind::Refused { asked, why });
+        self.deny(denial, out);
+    }
 }
 
 /// A question in line.

@@ -4,5 +4,6 @@ pub(crate) mod change;
 pub(crate) mod current;
 pub(crate) mod intents;
 pub(crate) mod model;
+pub(crate) mod schedule;
 pub mod stages;
 pub(crate) mod what_if;

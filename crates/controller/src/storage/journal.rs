@@ -86,7 +86,7 @@ impl Journal {
     }
 
     /// The next entries, chained: what waits, then `own`.
-    pub(crate) fn draft(&mut self, now: Now, own: Vec<Event>) -> Draft {
+    pub(crate) fn draft(&self, now: Now, own: Vec<Event>) -> Draft {
         let taken = self.waiting.len().min(PER_WRITE);
         let mut draft = Draft { puts: Vec::new(), end: self.end, taken, told: Vec::new() };
         for (at, event) in self.waiting.iter().take(taken) {

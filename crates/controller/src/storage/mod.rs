@@ -3,4 +3,5 @@
 pub mod history;
 pub(crate) mod journal;
 pub mod keys;
+pub(crate) mod outbox;
 pub mod persist;

@@ -1,0 +1,40 @@
+//! Timing of planning cycles.
+
+use crate::protocol::input::Now;
+use tidegate_domain::{Millis, Mono, Wall};
+
+/// A cycle runs at least so often, for staleness and alarms.
+const BEAT: Millis = Millis(1_000);
+
+/// When the last cycle ran and when the next is due.
+#[derive(Debug, Default)]
+pub(crate) struct Schedule {
+    pub(crate) cycled: Mono,
+    pub(crate) cycled_at: Wall,
+    pub(crate) cycles: u64,
+    pub(crate) dirty: bool,
+    /// The time at which the planner asked to run again.
+    pub(crate) wake: Option<Mono>,
+}
+
+impl Schedule {
+    pub(crate) fn beat(&self) -> Mono {
+        let beat = self.cycled + BEAT;
+        self.wake.map_or(beat, |w| w.max(self.cycled + Millis(1)).min(beat))
+    }
+
+    pub(crate) fn due(&self, now: Now) -> bool {
+        self.dirty || self.beat() <= now.mono
+    }
+
+    /// Sees to it that the next step runs a cycle.
+    pub(crate) fn mark(&mut self) {
+        self.dirty = true;
+    }
+
+    pub(crate) fn unmark(&mut self, now: Now) {
+        self.dirty = false;
+        (self.cycled, self.cycled_at) = (now.mono, now.wall);
+        self.cycles += 1;
+    }
+}

@@ -1,0 +1,48 @@
+//! The controller's output: effects for the caller, and events that wait for the journal.
+
+use crate::protocol::effect::Effect;
+use crate::protocol::input::Now;
+use crate::storage::journal::{Journal, event};
+use tidegate_store::record::{Event, EventKind};
+
+/// Collects effects in the order in which they must run.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    pub(crate) journal: Journal,
+    /// What the next call returns.
+    out: Vec<Effect>,
+    /// The last number given to a write or a heartbeat.
+    numbers: u64,
+}
+
+impl Outbox {
+    pub(crate) fn push(&mut self, effect: Effect) {
+        self.out.push(effect);
+    }
+
+    pub(crate) fn extend(&mut self, effects: impl IntoIterator<Item = Effect>) {
+        self.out.extend(effects);
+    }
+
+    /// Removes and returns the effects collected so far.
+    pub(crate) fn take(&mut self) -> Vec<Effect> {
+        std::mem::take(&mut self.out)
+    }
+
+    pub(crate) fn number(&mut self) -> u64 {
+        self.numbers += 1;
+        self.numbers
+    }
+
+    /// Puts an event in line for the journal and tells followers.
+    pub(crate) fn note(&mut self, now: Now, subject: &str, reason: &str, kind: EventKind) {
+        let told = self.journal.note(now, event(subject, reason, kind));
+        self.out.push(Effect::Tell(told));
+    }
+
+    /// The same of something that belongs to a decision.
+    pub(crate) fn note_of(&mut self, now: Now, subject: &str, decision: Option<u64>, kind: EventKind) {
+        let told = self.journal.note(now, Event { decision, ..event(subject, "", kind) });
+        self.out.push(Effect::Tell(told));
+    }
+}
