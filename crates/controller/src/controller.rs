@@ -13,33 +13,28 @@ use crate::protocol::input::{Input, LoadIn, Loaded, Now, StoreState};
 use crate::reconcile::committer::{Hold, Pending};
 use crate::reconcile::election::Part;
 use crate::reconcile::findings::Senses;
+use crate::reconcile::overrides;
 use crate::reconcile::rollouts::Rollouts;
-use crate::state::change::{Asker, Change, Waiting};
-use crate::state::current::Live;
-use crate::state::intents::{self, Override};
-use crate::state::model::{LastDecision, Model};
+use crate::state::change::{Asker, Waiting};
+use crate::state::current::Current;
+use crate::state::decisions::Decisions;
+use crate::state::model::Model;
 use crate::state::schedule::Schedule;
 use crate::state::stages::Word;
 use crate::storage::outbox::Outbox;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Intents, Mono, Plan, PodView, State, View};
+use tidegate_domain::{Fleet, Intents, Mono, PodView, View};
 use tidegate_store::record::EventKind;
 
 /// Questions that may wait; one more is refused.
 const ASKS_MAX: usize = 64;
-/// Generations whose decision is known; edges that speak of an older one are far behind.
-const DECISIONS_MAX: usize = 256;
 
 /// The one owner of what was decided.
 #[derive(Debug, Default)]
 pub struct Controller {
-    pub(crate) live: Option<Live>,
     /// Of the fleet that stands.
     pub(crate) names: Names,
-    /// Shared with the picture for readers, which is made after every step.
-    pub(crate) state: Arc<State>,
-    pub(crate) intents: Intents,
     pub(crate) reports: Reports,
     /// Shared with the picture for readers.
     pub(crate) loads: Arc<Loads>,
@@ -51,41 +46,26 @@ pub struct Controller {
     pub(crate) clusters: Clusters,
     /// Whom this server's gossip hears.
     members: Members,
-    /// The newest generation that all edges hold.
-    acked: u64,
     pub(crate) pending: Option<Pending>,
     pub(crate) asks: VecDeque<Waiting>,
     pub(crate) end_revision: u64,
     pub(crate) term: u64,
     /// The highest term that this server has seen, whoever had it: the store may forget it.
     pub(crate) term_seen: u64,
-    pub(crate) generation: u64,
-    pub(crate) decision_id: u64,
-    pub(crate) last_decision_sequence: u64,
-    pub(crate) last_decision: Option<LastDecision>,
-    /// Generations and their decisions, the newest last.
-    decisions: VecDeque<(u64, u64)>,
-    pub(crate) published: Option<Arc<Plan>>,
     /// Configurations that were sent, and the one that an edge tries.
     pub(crate) rollouts: Rollouts,
-    pub(crate) documents_stored: bool,
-    /// The store holds the intents, or there have never been any.
-    pub(crate) intents_stored: bool,
-    pub(crate) documents: Vec<(String, Vec<u8>)>,
     pub(crate) senses: Senses,
     pub(crate) store: StoreState,
     pub(crate) hold: Hold,
-    pub(crate) refused: u64,
     pub(crate) held: u64,
-    pub(crate) superseded: u64,
     /// Another server has the store: nothing is decided any more.
     pub(crate) stopped: bool,
     /// Whether this server drives.
     pub(crate) part: Part,
-    /// Ends of overrides that were announced; those that no longer stand are forgotten.
-    announced: BTreeSet<Override>,
     pub(crate) out: Outbox,
     pub(crate) schedule: Schedule,
+    pub(crate) current: Current,
+    pub(crate) decisions: Decisions,
 }
 
 impl Controller {
@@ -100,7 +80,7 @@ impl Controller {
         match input {
             Input::Loaded(loaded) => self.load(*loaded, now),
             Input::Report(report) => {
-                if let Some(live) = &self.live {
+                if let Some(live) = &self.current.live {
                     self.schedule.dirty |= self.reports.take(&live.fleet, report, now.mono) == Ok(true);
                 }
             }
@@ -116,7 +96,7 @@ impl Controller {
                     return self.out.take();
                 }
                 match self.no_ear() {
-                    Some(denial) if self.live.is_none() || self.stopped => asker.deny(denial, &mut self.out),
+                    Some(denial) if self.current.live.is_none() || self.stopped => asker.deny(denial, &mut self.out),
                     Some(denial) => self.refuse(&asker, denial, now),
                     None => self.asks.push_back(Waiting { asker, ask }),
                 }
@@ -136,7 +116,7 @@ impl Controller {
             Input::Nacked { node, resource_type, generation, words } => {
                 let version = format!("generation {generation}");
                 let tries = self.on_trial(&node);
-                let decision = tries.or_else(|| self.decisions.iter().find(|d| d.0 == generation).map(|d| d.1));
+                let decision = tries.or_else(|| self.decisions.of_generation(generation));
                 let said = format!("{resource_type}: {words}");
                 self.out.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
                 if tries.is_some() {
@@ -145,10 +125,12 @@ impl Controller {
             }
             Input::Members(heard) => {
                 let none = Fleet::default();
-                let fleet = self.live.as_ref().map_or(&none, |live| &*live.fleet);
+                let fleet = self.current.live.as_ref().map_or(&none, |live| &*live.fleet);
                 self.schedule.dirty |= self.members.take(fleet, heard, now.mono);
             }
-            Input::Progress { generation, acked, outstanding } => self.progress(generation, acked, &outstanding, now),
+            Input::Progress { generation, acked, outstanding } => {
+                self.decisions.progress(generation, acked, &outstanding, &mut self.out, now)
+            }
             Input::Trial { id, seen } => self.tried(id, seen, now),
             Input::Followed(loaded) => self.followed(*loaded, now),
             Input::Driver { revision, driver } => self.heard_driver(revision, driver, now),
@@ -162,14 +144,14 @@ impl Controller {
 
     /// Decides once on all that is known, and says what to do. While a write is under way it decides nothing.
     pub fn step(&mut self, now: Now) -> Vec<Effect> {
-        if self.live.is_some() && !self.stopped {
+        if self.current.live.is_some() && !self.stopped {
             if self.schedule.due(now)
-                && let Some(live) = &self.live
+                && let Some(live) = &self.current.live
             {
                 self.clusters.expect(&live.fleet, now.mono);
                 self.demand.settle(&live.fleet, now.mono);
                 self.window.forget(now.mono);
-                self.window.learn(&self.state.blamed, now.mono);
+                self.window.learn(&self.current.state.blamed, now.mono);
             }
             self.play_part(now);
             self.keep_books(now);
@@ -182,7 +164,7 @@ impl Controller {
     /// When `step` should be called though nothing happens; none: only an input helps.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        self.live.as_ref().filter(|_| !self.stopped)?;
+        self.current.live.as_ref().filter(|_| !self.stopped)?;
         let next = match &self.pending {
             Some(pending) => pending.again_at(self.schedule.beat()),
             // A question waits: the next step is due as soon as this one has ended.
@@ -195,7 +177,7 @@ impl Controller {
 
     /// What an edge of `server` said at `at`; none: one of this server.
     fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadIn, at: Mono) {
-        let Some(live) = &self.live else { return };
+        let Some(live) = &self.current.live else { return };
         let new = Arc::make_mut(&mut self.loads).take(server, load, at);
         if let (true, LoadIn::Reported { group, classes, .. }) = (new, load) {
             self.demand.take(&self.names, group, classes, at);
@@ -207,10 +189,10 @@ impl Controller {
 
     /// The grace of a drain runs from the moment when no edge sends anything there, whether or not anybody looks.
     fn note_drains(&mut self, now: Now) {
-        let (Some(live), Some(plan)) = (&self.live, &self.published) else { return };
+        let (Some(live), Some(plan)) = (&self.current.live, &self.decisions.published) else { return };
         let drains: Vec<(u64, bool)> =
-            self.intents.drains.iter().map(|d| (d.id, loads::weightless(&live.fleet, plan, d))).collect();
-        let acked = self.acked == self.generation;
+            self.current.intents.drains.iter().map(|d| (d.id, loads::weightless(&live.fleet, plan, d))).collect();
+        let acked = self.decisions.is_acknowledged();
         if !self.loads.noted(&drains, acked, now.mono) {
             Arc::make_mut(&mut self.loads).note(&drains, acked, now.mono);
         }
@@ -224,10 +206,10 @@ impl Controller {
             }
             return;
         }
-        let first = self.live.as_ref().filter(|_| self.state.plan.is_none() && self.asks.is_empty());
+        let first = self.current.live.as_ref().filter(|_| self.current.state.plan.is_none() && self.asks.is_empty());
         if self.pending.is_none() && first.is_some_and(|live| self.clusters.are_awaited(&live.fleet, now.mono)) {
             if self.schedule.due(now) {
-                self.keep_edges(&self.view(&self.intents, now), false, now.mono);
+                self.keep_edges(&self.view(&self.current.intents, now), false, now.mono);
                 self.schedule.unmark(now);
             }
             return;
@@ -236,9 +218,9 @@ impl Controller {
         if self.pending.is_some() {
             return self.wait_for_store(now);
         }
-        self.announce(now);
+        self.current.announce(&mut self.out, now);
         let waits = self.hold.ordinary(now) || self.rollouts.trial.is_some();
-        let expiry = if waits { None } else { self.expiry(now) };
+        let expiry = if waits { None } else { overrides::expiry(&self.current, now) };
         if expiry.is_some() || self.schedule.due(now) {
             // What is due goes first: no safety move waits behind what people ask.
             self.decide(expiry.unwrap_or_default(), now);
@@ -260,7 +242,7 @@ impl Controller {
         if self.stopped {
             let why = "another server has written to this store: this one decides nothing any more";
             Some(Denial::new(DenialKind::Unavailable, why, "ask the other server"))
-        } else if self.live.is_none() {
+        } else if self.current.live.is_none() {
             Some(Denial::new(DenialKind::NotReady, "the store is not loaded yet", "try again in a moment"))
         } else if self.pending.as_ref().is_some_and(Pending::in_doubt) {
             let why = "the store did not answer the last write, and it is not yet known whether it was kept";
@@ -270,14 +252,6 @@ impl Controller {
             Some(Denial::new(DenialKind::Unavailable, why, away))
         } else {
             None
-        }
-    }
-
-    /// Remembers which decision a generation came of: what edges say names the generation.
-    pub(crate) fn remember(&mut self, generation: u64, decision: u64) {
-        self.decisions.push_back((generation, decision));
-        if self.decisions.len() > DECISIONS_MAX {
-            self.decisions.pop_front();
         }
     }
 
@@ -291,11 +265,12 @@ impl Controller {
             traffic,
             endpoints,
             lost_members: self
+                .current
                 .live
                 .as_ref()
                 .map_or_else(Vec::new, |live| self.members.lost_for_good(&live.fleet, now.mono)),
             held_receivers: Vec::new(),
-            pods: self.live.as_ref().map(|live| self.pod_view(&live.fleet, now)).unwrap_or_default(),
+            pods: self.current.live.as_ref().map(|live| self.pod_view(&live.fleet, now)).unwrap_or_default(),
             intents: intents.clone(),
             wall: now.wall,
         }
@@ -306,61 +281,14 @@ impl Controller {
         if fleet.kubernetes.clusters.is_empty() {
             return PodView::default();
         }
-        let (plan_acknowledged, prices) = (self.acked == self.generation, self.economy.instance_prices.clone());
+        let (plan_acknowledged, prices) = (self.decisions.is_acknowledged(), self.economy.instance_prices.clone());
         let mut view = PodView { plan_acknowledged, prices, ..self.clusters.view(fleet, now.mono) };
         self.loads.describe_use(&self.names, now.mono, &mut view);
         view
     }
 
-    /// What time has ended, as a change to be written.
-    fn expiry(&self, now: Now) -> Option<Change> {
-        let live = self.live.as_ref()?;
-        let mut expired = self.intents.clone();
-        let ended = intents::expire(&mut expired, now.wall);
-        if ended.is_empty() {
-            return None;
-        }
-        let events = ended.events(&live.fleet);
-        Some(Change { intents: Some(expired), events, ..Change::default() })
-    }
-
-    /// Overrides that end within 15 minutes are announced once.
-    fn announce(&mut self, now: Now) {
-        let Some(live) = &self.live else { return };
-        let soon = intents::ending_soon(&live.fleet, &self.intents, now.wall);
-        let fresh: Vec<String> =
-            soon.iter().filter(|(which, _)| !self.announced.contains(which)).map(|(_, text)| text.clone()).collect();
-        self.announced = soon.into_iter().map(|(which, _)| which).collect();
-        for alarm in fresh {
-            self.out.note(now, "expiry", "", EventKind::AlarmRaised { alarm });
-        }
-    }
-
-    fn progress(&mut self, generation: u64, acked: u32, outstanding: &[String], now: Now) {
-        if generation != self.generation || !outstanding.is_empty() {
-            return;
-        }
-        self.acked = generation;
-        if acked == 0 {
-            return;
-        }
-        let Some(last) = self.last_decision.as_mut().filter(|l| l.acked.is_none()) else { return };
-        last.acked = Some(now.mono);
-        // One that another process made was acknowledged to that one, or never: there is nothing to measure.
-        let Some(made) = last.mono else { return };
-        let (id, after) = (last.id, now.mono.since(made));
-        let kind = EventKind::Acked {
-            node: format!("all {acked} edges"),
-            resource_type: "ADS".to_owned(),
-            version: format!("{after} after decision {id}"),
-            generation,
-        };
-        self.out.push(Effect::Acked { decision: id, after });
-        self.out.note_of(now, "edges", Some(id), kind);
-    }
-
     fn load(&mut self, loaded: Loaded, now: Now) {
-        if self.live.is_some() {
+        if self.current.live.is_some() {
             return;
         }
         let (term, version) = (loaded.term, loaded.version.clone());
@@ -375,16 +303,16 @@ impl Controller {
     /// The picture for readers; none before the store is loaded.
     #[must_use]
     pub fn model(&self) -> Option<Model> {
-        let live = self.live.as_ref()?;
+        let live = self.current.live.as_ref()?;
         Some(Model {
             fleet: Arc::clone(&live.fleet),
             mask: Arc::clone(&live.mask),
-            plan: self.published.clone(),
-            generation: self.generation,
+            plan: self.decisions.published.clone(),
+            generation: self.decisions.generation,
             term: self.term,
             drives: self.drives(),
             driver: self.driver(),
-            state: Arc::clone(&self.state),
+            state: Arc::clone(&self.current.state),
             verdicts: Arc::clone(&self.senses.verdicts),
             report: Arc::clone(&self.senses.report),
             reports: Arc::new(self.reports.newest.clone()),
@@ -392,8 +320,8 @@ impl Controller {
             pods: Arc::clone(&self.senses.pods),
             economy: Arc::clone(&self.economy),
             loads: Arc::clone(&self.loads),
-            intents: Arc::new(self.intents.clone()),
-            decision: self.last_decision.clone(),
+            intents: Arc::new(self.current.intents.clone()),
+            decision: self.decisions.last_decision.clone(),
             rollout: self.rollouts.newest.clone(),
             rollouts: self.rollouts.ended,
             alarms: self.senses.alarms.clone(),
@@ -401,9 +329,9 @@ impl Controller {
             cycled: self.schedule.cycled,
             cycled_at: self.schedule.cycled_at,
             cycles: self.schedule.cycles,
-            refused: self.refused,
+            refused: self.decisions.refused,
             held: self.held,
-            superseded: self.superseded,
+            superseded: self.decisions.superseded,
             lost_members: self.members.lost(&live.fleet),
             unused: self.reports.unused.clone(),
             journal_dropped: self.out.journal.dropped,

@@ -22,7 +22,8 @@ pub use protocol::input::{
     Ask, Candidate, ClassLoad, ClusterUpdate, EdgeHere, EndpointLoad, EndpointLoads, First, Head, Input, Led, LoadIn,
     Loaded, Now, PlaceLoad, RampAsk, ReportIn, StoreState, Stored, Ticket, Tried,
 };
-pub use state::model::{AlarmLine, AtEdges, LastDecision, Model};
+pub use state::decisions::LastDecision;
+pub use state::model::{AlarmLine, AtEdges, Model};
 pub use state::stages;
 pub use state::what_if::{Foreseen, Later, Repriced, WhatIf};
 pub use storage::journal::told_again;

@@ -193,14 +193,14 @@ impl Controller {
             }
         };
         for b in &state.blamed {
-            let before = self.state.blamed.iter().find(|o| (o.service, o.region) == (b.service, b.region));
+            let before = self.current.state.blamed.iter().find(|o| (o.service, o.region) == (b.service, b.region));
             blamed("place", b, None, before);
         }
         for o in &state.outliers {
-            let before = self.state.outliers.iter().find(|old| old.endpoint == o.endpoint);
+            let before = self.current.state.outliers.iter().find(|old| old.endpoint == o.endpoint);
             blamed("endpoint", &o.blame, Some(o.endpoint), before.map(|old| &old.blame));
         }
-        let stood = |from, to| self.state.paths.iter().any(|p| (p.from, p.to) == (from, to));
+        let stood = |from, to| self.current.state.paths.iter().any(|p| (p.from, p.to) == (from, to));
         for p in state.paths.iter().filter(|p| !stood(p.from, p.to)) {
             if let Some(since) = accusers.not_reached(fleet, p.from, p.to) {
                 found.push(Detected { kind: "path", found: "down", by: "probers", after: p.since.since(since) });

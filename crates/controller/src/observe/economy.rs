@@ -137,7 +137,7 @@ impl Economy {
 
 impl Controller {
     pub(crate) fn read(&mut self, readings: &[Arrived], now: Now) {
-        let Some(live) = &self.live else { return };
+        let Some(live) = &self.current.live else { return };
         let economy = Arc::make_mut(&mut self.economy);
         let before = economy.weighed.evicted.len();
         for arrived in readings {
@@ -160,7 +160,7 @@ impl Controller {
 
     /// Books of before a restart count where they are longer than those that were begun since.
     pub(crate) fn reopen(&mut self, kept: &KeptBooks) {
-        if let Some(live) = self.live.as_ref().filter(|_| kept.books.clock > self.economy.books.clock) {
+        if let Some(live) = self.current.live.as_ref().filter(|_| kept.books.clock > self.economy.books.clock) {
             let books = tidegate_planner::carry_books(&kept.fleet, &kept.books, &live.fleet);
             Arc::make_mut(&mut self.economy).books = Arc::new(books);
         }
@@ -168,13 +168,13 @@ impl Controller {
 
     /// When the next weighing is due; none: nothing is weighed, or a write is under way that may change what stands.
     pub(crate) fn weighs_at(&self) -> Option<Mono> {
-        self.live.as_ref()?.fleet.economics.as_ref()?;
-        (self.state.plan.is_some() && self.pending.is_none()).then_some(self.economy.next)
+        self.current.live.as_ref()?.fleet.economics.as_ref()?;
+        (self.current.state.plan.is_some() && self.pending.is_none()).then_some(self.economy.next)
     }
 
     /// Ends the notices that are over, and weighs if that is due.
     pub(crate) fn keep_books(&mut self, now: Now) {
-        let Some(live) = self.live.clone() else { return };
+        let Some(live) = self.current.live.clone() else { return };
         if self.economy.notices.values().any(|until| *until <= now.wall) {
             let economy = Arc::make_mut(&mut self.economy);
             economy.notices.retain(|_, until| *until > now.wall);
@@ -183,9 +183,15 @@ impl Controller {
         }
         let due = self.weighs_at().filter(|at| *at <= now.mono);
         let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
-        let (view, tick) = (self.view(&self.intents, now), economics.tick);
-        let scene =
-            Scene { fleet: &live.fleet, mask: &live.mask, state: &self.state, view: &view, quotes: &[], now: now.mono };
+        let (view, tick) = (self.view(&self.current.intents, now), economics.tick);
+        let scene = Scene {
+            fleet: &live.fleet,
+            mask: &live.mask,
+            state: &self.current.state,
+            view: &view,
+            quotes: &[],
+            now: now.mono,
+        };
         let economy = Arc::make_mut(&mut self.economy);
         // Ticks that were slept through are not booked: nobody saw their prices.
         economy.next = if economy.weighings > 0 && due + tick > now.mono { due + tick } else { now.mono + tick };

@@ -10,9 +10,8 @@ use crate::reconcile::rollouts::OnTrial;
 use crate::reconcile::stored::Phase;
 use crate::state::change::{Asker, Change, Turn};
 use crate::state::current::Live;
-use crate::state::model::LastDecision;
 use crate::state::stages::Word;
-use crate::storage::journal::{Draft, clip, told_decision};
+use crate::storage::journal::{Draft, clip};
 use crate::storage::keys;
 use std::sync::Arc;
 use tidegate_domain::{Alarm, CycleInput, CycleOutput, Intents, Millis, Mono, MoveKind, Plan, State};
@@ -104,7 +103,7 @@ impl Bodies {
 impl Controller {
     /// One cycle under the change; writes whatever came of it.
     pub(crate) fn decide(&mut self, change: Change, now: Now) {
-        let Some(old) = self.live.clone() else { return };
+        let Some(old) = self.current.live.clone() else { return };
         let (input, live) = self.cycle_input(&old, &change, now);
         self.keep_edges(&input.view, change.turn.is_some(), now.mono);
         // Made again where it is refused, which is rare: a copy would cost every cycle.
@@ -115,7 +114,7 @@ impl Controller {
             Err(refusal) => return self.not_authorised(change, &input, cycle(), refusal.to_string(), now),
         };
         // A plan that is not published yet, or that the senses alone have changed, is urgent; a wish or its end is not.
-        let unpublished = self.published.is_none();
+        let unpublished = self.decisions.published.is_none();
         let moved = output.state.plan != input.state.plan || change.turn.is_some() || unpublished;
         let moves = &output.report.moves;
         let sensed = moves.is_empty() && change.intents.is_none() && !only_scales_down(&input, &output);
@@ -135,9 +134,9 @@ impl Controller {
     }
 
     pub(crate) fn cycle_input(&self, old: &Live, change: &Change, now: Now) -> (CycleInput, Live) {
-        let mut view = self.view(change.intents.as_ref().unwrap_or(&self.intents), now);
+        let mut view = self.view(change.intents.as_ref().unwrap_or(&self.current.intents), now);
         let (live, state) = match &change.turn {
-            None => (old.clone(), (*self.state).clone()),
+            None => (old.clone(), (*self.current.state).clone()),
             Some(Turn { live: new, .. }) => {
                 // Until the change is kept, reports still come in under the fleet that stands.
                 view.reports = self.reports.turned(&old.fleet, &new.fleet);
@@ -150,7 +149,7 @@ impl Controller {
                 view.traffic.clear();
                 view.endpoints.clear();
                 view.pods = self.clusters.view(&new.fleet, now.mono);
-                (new.clone(), tidegate_planner::carry_over(&old.fleet, &self.state, &new.fleet))
+                (new.clone(), tidegate_planner::carry_over(&old.fleet, &self.current.state, &new.fleet))
             }
         };
         let (fleet, mask) = (Arc::clone(&live.fleet), Arc::clone(&live.mask));
@@ -159,7 +158,7 @@ impl Controller {
 
     /// The linter found a fault: a request is refused whole, else the standing plan goes on, with an alarm.
     fn not_authorised(&mut self, change: Change, input: &CycleInput, output: CycleOutput, fault: String, now: Now) {
-        self.refused += 1;
+        self.decisions.refused += 1;
         if let Some((asker, _)) = change.asked {
             self.schedule.mark();
             let lift =
@@ -175,7 +174,7 @@ impl Controller {
 
     /// Judges without moving: a write is under way and nothing can be kept.
     pub(crate) fn sense(&mut self, now: Now) {
-        let Some(live) = self.live.clone() else { return };
+        let Some(live) = self.current.live.clone() else { return };
         let (input, _) = self.cycle_input(&live, &Change::default(), now);
         self.keep_edges(&input.view, false, now.mono);
         let output = tidegate_planner::cycle(&input);
@@ -192,7 +191,7 @@ impl Controller {
             self.said(Word::Overtaken, &why, now);
         }
         // A store that was emptied under this server has forgotten what people asked for.
-        let intents = intents.or_else(|| (!self.intents_stored).then(|| self.intents.clone()));
+        let intents = intents.or_else(|| (!self.current.intents_stored).then(|| self.current.intents.clone()));
         let mut draft = self.out.journal.draft(now, events);
         let filled = self.fill(&mut draft, turn.as_ref(), intents.as_ref(), &outcome);
         let Outcome { input, output, safety, .. } = outcome;
@@ -232,7 +231,8 @@ impl Controller {
         outcome: &Outcome,
     ) -> Result<(Bodies, Option<Decision>, bool), BlobError> {
         let mut bodies = Bodies::default();
-        let documents = turn.map(|t| &t.documents).or((!self.documents_stored).then_some(&self.documents));
+        let documents =
+            turn.map(|t| &t.documents).or((!self.current.documents_stored).then_some(&self.current.documents));
         if let Some(documents) = documents {
             let root = bodies.keep(&keys::encode_documents(documents))?;
             draft.puts.push((keys::DOCUMENTS.to_owned(), root.0.to_vec()));
@@ -271,13 +271,13 @@ impl Controller {
         });
         let (input_root, fleet_blob) = bodies.keep_input(input)?;
         let decision = Decision {
-            id: self.decision_id + 1,
+            id: self.decisions.decision_id + 1,
             at: input.view.wall,
-            generation: self.generation + u64::from(tries.is_none()),
+            generation: self.decisions.generation + u64::from(tries.is_none()),
             term: self.term,
-            parent_generation: self.generation,
+            parent_generation: self.decisions.generation,
             input: input_root,
-            input_range: (self.last_decision_sequence + 1, draft.end.sequence),
+            input_range: (self.decisions.last_decision_sequence + 1, draft.end.sequence),
             fleet: live.fleet.revision,
             policy: input.mask.bundle,
             kernel_version: tidegate_planner::VERSION.to_owned(),
@@ -343,19 +343,19 @@ impl Controller {
             self.hold.ordinary = None;
         }
         self.out.journal.kept(pending.end);
-        self.documents_stored |= pending.documents;
+        self.current.documents_stored |= pending.documents;
         self.rollouts.kept(&pending.rows);
         self.out.extend(pending.told.into_iter().map(Effect::Tell));
         let newer = pending.sensed && pending.turn.is_none();
         if let Some(Turn { live: new, documents }) = pending.turn {
-            self.documents = documents;
+            self.current.documents = documents;
             self.turn(&new);
             // What is published next is for all, the edge on trial included.
             self.rollouts.trial = None;
             self.rollouts.ended.0 += 1;
         }
         if let Some(intents) = pending.intents {
-            (self.intents, self.intents_stored) = (intents, true);
+            (self.current.intents, self.current.intents_stored) = (intents, true);
         }
         if let (Some(trial), Some(decision)) = (pending.trial, &pending.decision) {
             self.begin_trial(*trial, decision, pending.end.sequence, now);
@@ -363,8 +363,10 @@ impl Controller {
         if let Some(output) = pending.output {
             let plan = output.state.plan.clone();
             self.adopt(if newer { self.under_newer_senses(output) } else { output }, now);
-            if let (Some(decision), Some(plan)) = (pending.decision, plan) {
-                self.committed(&decision, plan, (pending.end.sequence, pending.cycled), now);
+            if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
+                Arc::make_mut(&mut self.loads).set(&live.fleet, &plan);
+                let (fleet, written) = (Arc::clone(&live.fleet), (pending.end.sequence, pending.cycled));
+                self.decisions.committed(&decision, fleet, Arc::new(plan), written, &mut self.out, now);
             }
         }
         if let Some((asker, answer)) = pending.asked {
@@ -392,7 +394,7 @@ impl Controller {
             unheard,
             followed,
             ..
-        } = (*self.state).clone();
+        } = (*self.current.state).clone();
         let state = State {
             endpoints,
             regions,
@@ -419,25 +421,6 @@ impl Controller {
         };
         let (verdicts, report) = ((*self.senses.verdicts).clone(), (*self.senses.report).clone());
         CycleOutput { state, verdicts, report, wake: self.schedule.wake }
-    }
-
-    fn committed(&mut self, decision: &Decision, plan: Plan, (sequence, cycled): (u64, Mono), now: Now) {
-        let Some(live) = self.live.clone() else { return };
-        let plan = Arc::new(plan);
-        self.generation = decision.generation;
-        self.decision_id = decision.id;
-        self.last_decision_sequence = sequence;
-        self.published = Some(Arc::clone(&plan));
-        Arc::make_mut(&mut self.loads).set(&live.fleet, &plan);
-        // One that not all edges had acknowledged never will be: it is counted apart.
-        self.superseded +=
-            u64::from(self.last_decision.as_ref().is_some_and(|l| l.acked.is_none() && l.mono.is_some()));
-        let (id, at, summary) = (decision.id, decision.at, decision.summary.clone());
-        self.last_decision = Some(LastDecision { id, at, mono: Some(cycled), summary, acked: None });
-        self.remember(decision.generation, decision.id);
-        let (fleet, generation) = (Arc::clone(&live.fleet), decision.generation);
-        self.out.push(Effect::Publish { fleet, plan, generation, decision: decision.id });
-        self.out.push(Effect::Tell(told_decision(sequence, now.mono, decision)));
     }
 }
 

@@ -220,8 +220,8 @@ impl Controller {
 
     /// Another server wrote. Whoever drives knows its own writes, and is told by the store where somebody else's came first.
     pub(crate) fn followed(&mut self, loaded: Loaded, now: Now) {
-        let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.generation);
-        if self.live.is_none() || self.drives() || older {
+        let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
+        if self.current.live.is_none() || self.drives() || older {
             return;
         }
         self.stand(loaded, now);
@@ -234,7 +234,7 @@ impl Controller {
         match answer {
             Led::Taken { term, loaded }
                 if seen.driver.as_ref().is_some_and(|d| d.term > term)
-                    || loaded.committed.as_ref().is_some_and(|c| c.generation < self.generation) =>
+                    || loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation) =>
             {
                 // It stood still between the taking and now: another drives by now, and has told more.
                 *again = now.mono + BEAT;
@@ -247,13 +247,13 @@ impl Controller {
                 let gone = self.stand(*loaded, now);
                 if bare {
                     // An empty store knows nothing of what edges were told: the next cycle writes all of it, and what people asked for.
-                    self.published = None;
+                    self.decisions.published = None;
                 }
                 self.take_term(&who, term, &gone, now);
                 self.senses.anew = true;
                 // What moved last settles anew: nobody saw it meanwhile. A safety move is not held back.
-                let all = vec![Some(now.mono); self.state.moved.len()];
-                let state = std::sync::Arc::make_mut(&mut self.state);
+                let all = vec![Some(now.mono); self.current.state.moved.len()];
+                let state = std::sync::Arc::make_mut(&mut self.current.state);
                 (state.moved, state.forced) = (all.clone(), all);
                 self.schedule.mark();
             }

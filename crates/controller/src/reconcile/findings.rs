@@ -73,10 +73,11 @@ impl Controller {
 
     /// Keeps the output as the newest picture; tells verdicts and alarms that changed.
     pub(crate) fn adopt(&mut self, output: CycleOutput, now: Now) {
-        let Some(live) = self.live.clone() else { return };
+        let Some(live) = self.current.live.clone() else { return };
         let CycleOutput { state, verdicts, report, wake } = output;
         // The first decision that is made with this verdict known: the one that has just been kept, or the next.
-        let decision = self.decision_id + 1 + u64::from(self.pending.as_ref().is_some_and(|p| p.decision.is_some()));
+        let decision =
+            self.decisions.decision_id + 1 + u64::from(self.pending.as_ref().is_some_and(|p| p.decision.is_some()));
         let found = tidegate_planner::why::findings(&state, &live.fleet);
         let last = if std::mem::take(&mut self.senses.turned) || self.senses.anew {
             Arc::default()
@@ -106,7 +107,7 @@ impl Controller {
         self.turn_findings(&found, decision, now);
         self.turn_alarms(&live.fleet, &report, now);
         self.senses.anew = false;
-        self.state = Arc::new(state);
+        self.current.state = Arc::new(state);
         self.senses.verdicts = Arc::new(verdicts);
         self.senses.report = Arc::new(report);
         self.schedule.wake = wake;

@@ -4,7 +4,7 @@ use crate::controller::Controller;
 use crate::protocol::effect::{Answer, Denial, DenialKind};
 use crate::protocol::input::{Now, RampAsk};
 use crate::state::change::{Asked, Asker, Change};
-use crate::state::current::Live;
+use crate::state::current::{Current, Live};
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
 use crate::storage::journal::{clip, event};
 use tidegate_domain::{ApiWord, Millis, MoveKind, ProviderIx, Subject, Switch, Wall};
@@ -29,7 +29,7 @@ impl Controller {
             return Err(Denial::new(DenialKind::BadRequest, why, "name `safety`, `economic` or both"));
         }
         let to = if pause { intents::paused(&asker.reason, &asker.by, until) } else { Switch::On };
-        let mut intents = self.intents.clone();
+        let mut intents = self.current.intents.clone();
         let (mut sentences, mut events) = (Vec::new(), Vec::new());
         let halves = [
             (safety, MoveKind::Safety, &mut intents.automation.safety),
@@ -78,7 +78,7 @@ impl Controller {
                 (format!("the fleet has no provider `{name}`"), format!("name one of: {}", known.join(", ")));
             return Err(Denial::new(DenialKind::NotFound, why, lift));
         };
-        let (mut intents, until) = (self.intents.clone(), wall + lasting);
+        let (mut intents, until) = (self.current.intents.clone(), wall + lasting);
         let stood = intents.api_words.iter().any(|w| w.provider == provider);
         intents.api_words.retain(|w| w.provider != provider);
         let of = fleet.providers[provider.at()].name.clone();
@@ -113,7 +113,7 @@ impl Controller {
     }
 
     pub(crate) fn ask_ramp(&mut self, asker: &Asker, ask: RampAsk, now: Now) -> Asked {
-        let mut intents = self.intents.clone();
+        let mut intents = self.current.intents.clone();
         let (sentence, what) = match ask {
             RampAsk::Pause => {
                 intents.ramps_paused = true;
@@ -129,7 +129,7 @@ impl Controller {
                 ("ramps end where they are; nothing voluntary or economic moves for an hour", EventKind::RampsAborted)
             }
         };
-        if intents == self.intents {
+        if intents == self.current.intents {
             return Asked::Told(Answer::unchanged(vec!["ramps were so already".to_owned()]));
         }
         let events = vec![event(&asker.by, &asker.reason, what)];
@@ -137,4 +137,16 @@ impl Controller {
         let change = Change { intents: Some(intents), events, ..Change::default() };
         Asked::Changes(Box::new(change), answer)
     }
+}
+
+/// What time has ended, as a change to be written.
+pub(crate) fn expiry(current: &Current, now: Now) -> Option<Change> {
+    let live = current.live.as_ref()?;
+    let mut expired = current.intents.clone();
+    let ended = intents::expire(&mut expired, now.wall);
+    if ended.is_empty() {
+        return None;
+    }
+    let events = ended.events(&live.fleet);
+    Some(Change { intents: Some(expired), events, ..Change::default() })
 }

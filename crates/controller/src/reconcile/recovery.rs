@@ -8,7 +8,7 @@ use crate::observe::names::Names;
 use crate::protocol::effect::Effect;
 use crate::protocol::input::{Candidate, Loaded, Now};
 use crate::state::current::Live;
-use crate::state::model::LastDecision;
+use crate::state::decisions::LastDecision;
 use crate::storage::persist;
 use std::sync::Arc;
 use tidegate_domain::{ClassIx, Fleet, Mask, Pid, Plan, Ramp, RampPhase, State};
@@ -24,45 +24,49 @@ impl Controller {
         self.out.journal.end = end;
         // A trial has a decision too, and no plan that stands.
         let (tried, sequence) = rollout.as_ref().map_or((0, 0), |r| (r.decision, r.sequence));
-        self.last_decision_sequence = decision_sequence.max(sequence);
+        self.decisions.last_decision_sequence = decision_sequence.max(sequence);
         self.rollouts.newest = rollout;
-        if let Some(d) = decision.filter(|d| self.last_decision.as_ref().is_none_or(|l| l.id != d.id)) {
-            self.last_decision = Some(LastDecision { id: d.id, at: d.at, mono: None, summary: d.summary, acked: None });
+        if let Some(d) = decision.filter(|d| self.decisions.last_decision.as_ref().is_none_or(|l| l.id != d.id)) {
+            self.decisions.last_decision =
+                Some(LastDecision { id: d.id, at: d.at, mono: None, summary: d.summary, acked: None });
         }
         let (fleet, mask) = self.configuration(loaded.candidate, loaded.documents);
-        let old = self.live.as_ref().map(|live| Arc::clone(&live.fleet));
-        let stays = self.live.as_ref().is_some_and(|l| l.fleet.revision == fleet.revision && l.mask == mask);
+        let old = self.current.live.as_ref().map(|live| Arc::clone(&live.fleet));
+        let stays = self.current.live.as_ref().is_some_and(|l| l.fleet.revision == fleet.revision && l.mask == mask);
         if !stays {
             let gaps = Arc::new(tidegate_planner::gaps(&fleet, &mask));
             self.turn(&Live { fleet: Arc::clone(&fleet), mask, gaps });
         }
         let mut gone = Vec::new();
         // One that knows of a plan, and finds none, fills a store that was emptied.
-        self.intents_stored = loaded.intents.is_some() || committed.is_some() || self.generation == 0;
+        self.current.intents_stored = loaded.intents.is_some() || committed.is_some() || self.decisions.generation == 0;
         if let Some(named) = loaded.intents {
-            (self.intents, gone) = named.resolve(&fleet);
+            (self.current.intents, gone) = named.resolve(&fleet);
         }
         let sensed = match &old {
-            Some(old) if old.revision != fleet.revision => tidegate_planner::carry_over(old, &self.state, &fleet),
-            Some(_) | None => (*self.state).clone(),
+            Some(old) if old.revision != fleet.revision => {
+                tidegate_planner::carry_over(old, &self.current.state, &fleet)
+            }
+            Some(_) | None => (*self.current.state).clone(),
         };
         let Some(committed) = committed else {
-            self.state = Arc::new(sensed);
+            self.current.state = Arc::new(sensed);
             return gone;
         };
-        let news = self.published.is_none() || committed.generation != self.generation || !stays;
+        let news = self.decisions.published.is_none() || committed.generation != self.decisions.generation || !stays;
         let decision = committed.decision;
-        (self.generation, self.decision_id) = (committed.generation, decision.max(tried));
-        self.remember(committed.generation, decision);
+        (self.decisions.generation, self.decisions.decision_id) = (committed.generation, decision.max(tried));
+        self.decisions.remember(committed.generation, decision);
         let same_fleet = fleet_then.as_ref().is_none_or(|then| then.revision == fleet.revision);
         let state = joined(sensed, committed, fleet_then.as_ref().filter(|_| !same_fleet), &fleet, now);
-        self.state = Arc::new(state);
-        if let Some(plan) = self.state.plan.clone().filter(|p| news && same_fleet && p.fleet == fleet.revision) {
+        self.current.state = Arc::new(state);
+        if let Some(plan) = self.current.state.plan.clone().filter(|p| news && same_fleet && p.fleet == fleet.revision)
+        {
             // What stood before stands again at once: edges that ask must find the last good plan, not wait for news.
             let plan = Arc::new(plan);
-            self.published = Some(Arc::clone(&plan));
+            self.decisions.published = Some(Arc::clone(&plan));
             Arc::make_mut(&mut self.loads).set(&fleet, &plan);
-            self.out.push(Effect::Publish { fleet, plan, generation: self.generation, decision });
+            self.out.push(Effect::Publish { fleet, plan, generation: self.decisions.generation, decision });
         }
         self.follow_trial(trial, now);
         gone
@@ -71,14 +75,16 @@ impl Controller {
     /// The configuration that goes with a store whose documents are `stored`. One that was emptied has none: then what stands here goes
     /// on, for the candidate is of this server's start, and may permit what was forbidden since.
     fn configuration(&mut self, candidate: Candidate, stored: Option<BlobHash>) -> (Arc<Fleet>, Arc<Mask>) {
-        if let Some(live) = self.live.as_ref().filter(|_| stored.is_none() && !self.documents.is_empty()) {
-            self.documents_stored = false;
+        if let Some(live) =
+            self.current.live.as_ref().filter(|_| stored.is_none() && !self.current.documents.is_empty())
+        {
+            self.current.documents_stored = false;
             return (Arc::clone(&live.fleet), Arc::clone(&live.mask));
         }
         let Candidate { fleet, bundle, sources } = candidate;
         let root = persist::root_of(&sources);
-        self.documents_stored = root.is_some() && root == stored;
-        self.documents = sources;
+        self.current.documents_stored = root.is_some() && root == stored;
+        self.current.documents = sources;
         let mask = Arc::new(bundle.mask(&fleet, None).mask);
         (fleet, mask)
     }
@@ -86,7 +92,7 @@ impl Controller {
     /// Another fleet or mask stands from now on; what was learned under the one before goes along.
     pub(crate) fn turn(&mut self, new: &Live) {
         self.out.push(Effect::Targets(Arc::clone(&new.fleet)));
-        let old = self.live.replace(new.clone());
+        let old = self.current.live.replace(new.clone());
         self.names = Names::of(&new.fleet);
         self.reports.turn(old.as_ref().map(|old| &*old.fleet), &new.fleet);
         if let Some(old) = old {

@@ -178,7 +178,7 @@ impl Controller {
         let gaps = turn.live.gaps.to_vec();
         let mut sentences = vec![format!("revision {to} replaces {from}")];
         sentences.extend(gaps.iter().map(|f| format!("not protected: {f}")));
-        let named = NamedIntents::of(&self.intents, &live.fleet);
+        let named = NamedIntents::of(&self.current.intents, &live.fleet);
         let (intents, gone) = named.resolve(&turn.live.fleet);
         sentences.extend(gone.iter().map(|id| format!("drain #{id} ends: its place is gone")));
         let kind = EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps };

@@ -25,7 +25,7 @@ struct Wish {
 
 impl Controller {
     pub(crate) fn begin_ask(&mut self, Waiting { asker, ask }: Waiting, now: Now) {
-        let Some(live) = self.live.clone() else { return };
+        let Some(live) = self.current.live.clone() else { return };
         let change = match ask {
             Ask::Drain { place, service, lasting, grace, dry_run } => {
                 self.ask_drain(&live, &asker, &Wish { place, service, lasting, grace, dry_run }, now)
@@ -43,7 +43,7 @@ impl Controller {
             Ask::Database { database, order } => {
                 let events = vec![event(&asker.by, &asker.reason, EventKind::DatabaseOrdered { database, order })];
                 // With the intents as they are: only a change of these is answered after its write.
-                let change = Change { intents: Some(self.intents.clone()), events, ..Change::default() };
+                let change = Change { intents: Some(self.current.intents.clone()), events, ..Change::default() };
                 Ok(Asked::Changes(Box::new(change), Answer::unchanged(Vec::new())))
             }
             Ask::Ramp(ramp) => Ok(self.ask_ramp(&asker, ramp, now)),
@@ -67,13 +67,13 @@ impl Controller {
     fn ask_drain(&mut self, live: &Live, asker: &Asker, wish: &Wish, now: Now) -> Result<Asked, Denial> {
         let scope = intents::scope(&live.fleet, &wish.place)?;
         let service = intents::service(&live.fleet, wish.service.as_deref())?;
-        let same = self.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
+        let same = self.current.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
         if let Some(same) = same.filter(|d| d.until.is_none() && wish.lasting.is_none()) {
             let (id, by, why) = (same.id, &same.by.0, &same.reason);
             let sentence = format!("drain #{id} of {} stands already (by {by}: {why})", wish.place);
             return Ok(Asked::Told(Answer { id, ..Answer::unchanged(vec![sentence]) }));
         }
-        if same.is_none() && self.intents.drains.len() >= intents::DRAINS_MAX {
+        if same.is_none() && self.current.intents.drains.len() >= intents::DRAINS_MAX {
             let why = format!("{} drains stand already", intents::DRAINS_MAX);
             return Err(Denial::new(DenialKind::TooMany, why, "restore a place, or drain a provider as a whole"));
         }
@@ -89,21 +89,22 @@ impl Controller {
             by: Subject(clip(&asker.by, SUBJECT_MAX)),
             at: same.map_or(now.wall, |d| d.at),
         };
-        let view = self.view(&self.intents, now);
-        let preview = tidegate_planner::drain_check(&live.fleet, &live.mask, &self.state, &view, &drain, now.mono)
-            .map_err(|refusal| unsafe_drain(&refusal))?;
+        let view = self.view(&self.current.intents, now);
+        let preview =
+            tidegate_planner::drain_check(&live.fleet, &live.mask, &self.current.state, &view, &drain, now.mono)
+                .map_err(|refusal| unsafe_drain(&refusal))?;
         let mut sentences = steps(&preview, &live.fleet, &wish.place);
         if same.is_some() {
             sentences.insert(0, prolonged(&drain, &wish.place, now.wall));
         }
-        let plans = self.published.clone().map(|now| (now, Arc::new(preview.plan)));
+        let plans = self.decisions.published.clone().map(|now| (now, Arc::new(preview.plan)));
         if wish.dry_run {
             return Ok(Asked::Told(Answer { plans, ..Answer::unchanged(sentences) }));
         }
         let place = named(&wish.place)?;
         let of = service.map(|s| live.fleet.services[s.at()].name.clone());
         let kind = EventKind::DrainRequested { id: drain.id, place, service: of, until };
-        let mut intents = self.intents.clone();
+        let mut intents = self.current.intents.clone();
         intents.restores.retain(|r| r.scope != scope || r.service != service);
         intents.drains.retain(|d| d.id != drain.id);
         let answer = Answer { id: drain.id, sentences, plans, changed: true };
@@ -144,7 +145,7 @@ impl Controller {
     ) -> Result<Asked, Denial> {
         let scope = intents::scope(&live.fleet, place)?;
         let service = intents::service(&live.fleet, service)?;
-        if let Some(wider) = intents::wider(&live.fleet, &self.intents.drains, scope, service) {
+        if let Some(wider) = intents::wider(&live.fleet, &self.current.intents.drains, scope, service) {
             let whole = intents::place(&live.fleet, wider.scope);
             let why = format!("{place} stays drained by drain #{} of {whole}, which covers more", wider.id);
             let of = if wider.service.is_none() { "all its services" } else { "that service" };
@@ -154,7 +155,7 @@ impl Controller {
                 format!("restore {whole} for {of}, then drain the rest anew"),
             ));
         }
-        let mut intents = self.intents.clone();
+        let mut intents = self.current.intents.clone();
         let ended = intents::restore(&live.fleet, &mut intents, scope, service, now.wall);
         let mut sentences: Vec<String> = ended
             .iter()

@@ -122,7 +122,7 @@ impl Rollouts {
 impl Controller {
     /// Plans under a configuration that passed, records the plan, and lets one edge have it.
     pub(crate) fn try_first(&mut self, passed: Passed, change: &Change, asked: (Asker, Answer), now: Now) {
-        let Some(old) = self.live.clone() else { return };
+        let Some(old) = self.current.live.clone() else { return };
         let (input, live) = self.cycle_input(&old, change, now);
         let output = match tidegate_planner::authorize(&input, tidegate_planner::cycle(&input)) {
             Ok(authorized) => authorized.into_inner(),
@@ -167,10 +167,10 @@ impl Controller {
 
     /// The trial's plan is recorded, as `decision`, in the journal's entry `sequence`: the edge may have it.
     pub(crate) fn begin_trial(&mut self, mut trial: OnTrial, decision: &Decision, sequence: u64, now: Now) {
-        (self.decision_id, self.last_decision_sequence) = (decision.id, sequence);
+        (self.decisions.decision_id, self.decisions.last_decision_sequence) = (decision.id, sequence);
         let served = served(&trial.passed.row, Arc::clone(&trial.passed.turn.live.fleet), Arc::clone(&trial.plan));
         (trial.sent, trial.before) = (now.mono, self.window.fare(&served.edge, now.mono));
-        let before = self.live.iter().flat_map(|live| self.window.fares(&live.fleet, &served.edge, now.mono));
+        let before = self.current.live.iter().flat_map(|live| self.window.fares(&live.fleet, &served.edge, now.mono));
         trial.classes = before.map(|(class, fare)| (class, (fare, Fare::default()))).collect();
         self.rollouts.trial = Some(trial);
         self.out.push(Effect::Try(Some(served)));
@@ -230,7 +230,7 @@ impl Controller {
         let led = self.rollouts.newest.as_ref().zip(trial).filter(|_| !self.drives());
         let led = led.map(|(row, (plan, fleet))| served(row, Arc::new(fleet), Arc::new(plan.plan)));
         if led.is_some() || self.rollouts.led.is_some() {
-            let settle = self.live.as_ref().map_or(Millis(0), |live| live.fleet.rules.settle);
+            let settle = self.current.live.as_ref().map_or(Millis(0), |live| live.fleet.rules.settle);
             self.rollouts.led = led.as_ref().map(|_| now.mono + LED + settle);
             self.out.push(Effect::Try(led));
         }
@@ -263,7 +263,7 @@ impl Controller {
 
     /// Looks how the edge fares. What got worse is taken back at once.
     pub(crate) fn watch_trial(&mut self, now: Now) {
-        let watch = self.live.as_ref().map_or(WATCH_MIN, |live| live.fleet.rules.settle.max(WATCH_MIN));
+        let watch = self.current.live.as_ref().map_or(WATCH_MIN, |live| live.fleet.rules.settle.max(WATCH_MIN));
         // Also once it has passed: it may have to wait for the store.
         let Some(trial) = self.rollouts.trial.as_mut() else { return };
         let taken = trial.taken.filter(|_| trial.passed.row.stage == Watched);
@@ -284,7 +284,7 @@ impl Controller {
     /// Gives all edges what one has tried for long enough. True: it is on its way.
     pub(crate) fn give_to_all(&mut self, now: Now) -> bool {
         let passed = self.rollouts.trial.as_ref().filter(|t| t.passes).map(|t| t.passed.clone());
-        let (Some(live), Some(mut passed)) = (self.live.clone(), passed) else { return false };
+        let (Some(live), Some(mut passed)) = (self.current.live.clone(), passed) else { return false };
         let Rollout { by, reason, to, .. } = &passed.row;
         let asked = format!("the configuration {to}");
         let asker = Asker { ticket: None, by: by.0.clone(), reason: reason.clone(), asked };
@@ -315,7 +315,7 @@ impl Controller {
         let Rollouts { newest, due, .. } = &self.rollouts;
         let own: Vec<u64> = pending.rows.iter().map(|r| r.id).collect();
         pending.rows.extend(due.iter().filter(|d| !own.contains(&d.id)).cloned());
-        if newest.is_none() && pending.rows.is_empty() && (self.documents_stored || pending.documents) {
+        if newest.is_none() && pending.rows.is_empty() && (self.current.documents_stored || pending.documents) {
             pending.rows.extend(self.first_row(now));
         }
         pending.rows.sort_by_key(|r| r.id);
@@ -334,8 +334,8 @@ impl Controller {
             by: Subject("server".to_owned()),
             reason: String::new(),
             from: Revision::default(),
-            to: self.live.as_ref()?.fleet.revision,
-            documents: persist::root_of(&self.documents)?,
+            to: self.current.live.as_ref()?.fleet.revision,
+            documents: persist::root_of(&self.current.documents)?,
             changes: Vec::new(),
             edge: String::new(),
             group: String::new(),

@@ -1,7 +1,12 @@
 //! The configuration, intents and planner state that are in effect.
 
+use crate::protocol::input::Now;
+use crate::state::intents::{self, Override};
+use crate::storage::outbox::Outbox;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Mask};
+use tidegate_domain::{Fleet, Intents, Mask, State};
+use tidegate_store::record::EventKind;
 
 /// Fleet, policy and what follows from both.
 #[derive(Debug, Clone)]
@@ -10,4 +15,33 @@ pub(crate) struct Live {
     pub(crate) mask: Arc<Mask>,
     /// Losses without a plan that serves everything, in sentences.
     pub(crate) gaps: Arc<Vec<String>>,
+}
+
+/// The state that the next cycle starts from.
+#[derive(Debug, Default)]
+pub(crate) struct Current {
+    pub(crate) live: Option<Live>,
+    /// Shared with the picture for readers, which is made after every step.
+    pub(crate) state: Arc<State>,
+    pub(crate) intents: Intents,
+    pub(crate) documents_stored: bool,
+    /// The store holds the intents, or there have never been any.
+    pub(crate) intents_stored: bool,
+    pub(crate) documents: Vec<(String, Vec<u8>)>,
+    /// Ends of overrides that were announced; those that no longer stand are forgotten.
+    announced: BTreeSet<Override>,
+}
+
+impl Current {
+    /// Overrides that end within 15 minutes are announced once.
+    pub(crate) fn announce(&mut self, out: &mut Outbox, now: Now) {
+        let Some(live) = &self.live else { return };
+        let soon = intents::ending_soon(&live.fleet, &self.intents, now.wall);
+        let fresh: Vec<String> =
+            soon.iter().filter(|(which, _)| !self.announced.contains(which)).map(|(_, text)| text.clone()).collect();
+        self.announced = soon.into_iter().map(|(which, _)| which).collect();
+        for alarm in fresh {
+            out.note(now, "expiry", "", EventKind::AlarmRaised { alarm });
+        }
+    }
 }

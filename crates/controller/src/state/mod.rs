@@ -2,6 +2,7 @@
 
 pub(crate) mod change;
 pub(crate) mod current;
+pub(crate) mod decisions;
 pub(crate) mod intents;
 pub(crate) mod model;
 pub(crate) mod schedule;

@@ -4,6 +4,7 @@ use crate::observe::economy::Economy;
 use crate::observe::loads::{self, Connected, DrainPhase, DrainProgress, Loads};
 use crate::observe::reports::Unused;
 use crate::protocol::input::StoreState;
+use crate::state::decisions::LastDecision;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{
@@ -21,21 +22,6 @@ pub struct AlarmLine {
     pub text: String,
     /// Since when.
     pub since: Mono,
-}
-
-/// The newest committed decision.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LastDecision {
-    /// Its id.
-    pub id: u64,
-    /// When.
-    pub at: Wall,
-    /// The cycle that made it, by this process's clock; none: another process made it.
-    pub mono: Option<Mono>,
-    /// In a sentence.
-    pub summary: String,
-    /// When every edge then connected had acknowledged it.
-    pub acked: Option<Mono>,
 }
 
 /// What the edges measured, as the last cycle read it.

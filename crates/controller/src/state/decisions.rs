@@ -1,0 +1,113 @@
+//! Committed decisions, the published plan, and its acknowledgement by edges.
+
+use crate::protocol::effect::Effect;
+use crate::protocol::input::Now;
+use crate::storage::journal::told_decision;
+use crate::storage::outbox::Outbox;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use tidegate_domain::{Fleet, Mono, Plan, Wall};
+use tidegate_store::record::{Decision, EventKind};
+
+/// Generations whose decision is known; edges that speak of an older one are far behind.
+const DECISIONS_MAX: usize = 256;
+
+/// The newest committed decision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LastDecision {
+    /// Its id.
+    pub id: u64,
+    /// When.
+    pub at: Wall,
+    /// The cycle that made it, by this process's clock; none: another process made it.
+    pub mono: Option<Mono>,
+    /// In a sentence.
+    pub summary: String,
+    /// When every edge then connected had acknowledged it.
+    pub acked: Option<Mono>,
+}
+
+/// The newest committed decisions.
+#[derive(Debug, Default)]
+pub(crate) struct Decisions {
+    pub(crate) generation: u64,
+    pub(crate) decision_id: u64,
+    pub(crate) last_decision_sequence: u64,
+    pub(crate) last_decision: Option<LastDecision>,
+    /// Generations and their decisions, the newest last.
+    decisions: VecDeque<(u64, u64)>,
+    pub(crate) published: Option<Arc<Plan>>,
+    /// The newest generation that all edges hold.
+    acked: u64,
+    pub(crate) superseded: u64,
+    pub(crate) refused: u64,
+}
+
+impl Decisions {
+    /// Whether all edges hold the current generation.
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        self.acked == self.generation
+    }
+
+    /// The decision that produced a recent generation.
+    pub(crate) fn of_generation(&self, generation: u64) -> Option<u64> {
+        self.decisions.iter().find(|d| d.0 == generation).map(|d| d.1)
+    }
+
+    /// Remembers which decision a generation came of: what edges say names the generation.
+    pub(crate) fn remember(&mut self, generation: u64, decision: u64) {
+        self.decisions.push_back((generation, decision));
+        if self.decisions.len() > DECISIONS_MAX {
+            self.decisions.pop_front();
+        }
+    }
+
+    /// Records that all edges have acknowledged the current generation, once they have.
+    pub(crate) fn progress(&mut self, generation: u64, acked: u32, outstanding: &[String], out: &mut Outbox, now: Now) {
+        if generation != self.generation || !outstanding.is_empty() {
+            return;
+        }
+        self.acked = generation;
+        if acked == 0 {
+            return;
+        }
+        let Some(last) = self.last_decision.as_mut().filter(|l| l.acked.is_none()) else { return };
+        last.acked = Some(now.mono);
+        // One that another process made was acknowledged to that one, or never: there is nothing to measure.
+        let Some(made) = last.mono else { return };
+        let (id, after) = (last.id, now.mono.since(made));
+        let kind = EventKind::Acked {
+            node: format!("all {acked} edges"),
+            resource_type: "ADS".to_owned(),
+            version: format!("{after} after decision {id}"),
+            generation,
+        };
+        out.push(Effect::Acked { decision: id, after });
+        out.note_of(now, "edges", Some(id), kind);
+    }
+
+    /// Records a committed decision and publishes its plan.
+    pub(crate) fn committed(
+        &mut self,
+        decision: &Decision,
+        fleet: Arc<Fleet>,
+        plan: Arc<Plan>,
+        (sequence, cycled): (u64, Mono),
+        out: &mut Outbox,
+        now: Now,
+    ) {
+        self.generation = decision.generation;
+        self.decision_id = decision.id;
+        self.last_decision_sequence = sequence;
+        self.published = Some(Arc::clone(&plan));
+        // One that not all edges had acknowledged never will be: it is counted apart.
+        self.superseded +=
+            u64::from(self.last_decision.as_ref().is_some_and(|l| l.acked.is_none() && l.mono.is_some()));
+        let (id, at, summary) = (decision.id, decision.at, decision.summary.clone());
+        self.last_decision = Some(LastDecision { id, at, mono: Some(cycled), summary, acked: None });
+        self.remember(decision.generation, decision.id);
+        let generation = decision.generation;
+        out.push(Effect::Publish { fleet, plan, generation, decision: decision.id });
+        out.push(Effect::Tell(told_decision(sequence, now.mono, decision)));
+    }
+}
