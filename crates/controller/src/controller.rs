@@ -1,22 +1,17 @@
 //! The controller's memory and its two doors: `handle` takes inputs, `step` decides.
 
-use crate::observe::clusters::Clusters;
-use crate::observe::demand::Demand;
 use crate::observe::economy::Economy;
-use crate::observe::loads::{self, Loads};
-use crate::observe::members::Members;
-use crate::observe::names::Names;
-use crate::observe::reports::Reports;
-use crate::observe::window::Window;
+use crate::observe::observations::Observations;
 use crate::protocol::effect::{Denial, DenialKind, Effect};
-use crate::protocol::input::{Input, LoadIn, Loaded, Now, StoreState};
+use crate::protocol::input::{Ask, Input, LoadIn, Loaded, Now, StoreState};
 use crate::reconcile::committer::{Hold, Pending};
 use crate::reconcile::election::Part;
 use crate::reconcile::findings::Senses;
 use crate::reconcile::overrides;
 use crate::reconcile::rollouts::Rollouts;
 use crate::state::change::{Asker, Waiting};
-use crate::state::current::Current;
+use crate::state::context::Context;
+use crate::state::current::{Current, Live};
 use crate::state::decisions::Decisions;
 use crate::state::model::Model;
 use crate::state::schedule::Schedule;
@@ -24,7 +19,8 @@ use crate::state::stages::Word;
 use crate::storage::outbox::Outbox;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Intents, Mono, PodView, View};
+use tidegate_domain::{Fleet, Millis, Mono};
+use tidegate_planner::weigh::Scene;
 use tidegate_store::record::EventKind;
 
 /// Questions that may wait; one more is refused.
@@ -33,19 +29,6 @@ const ASKS_MAX: usize = 64;
 /// The one owner of what was decided.
 #[derive(Debug, Default)]
 pub struct Controller {
-    /// Of the fleet that stands.
-    pub(crate) names: Names,
-    pub(crate) reports: Reports,
-    /// Shared with the picture for readers.
-    pub(crate) loads: Arc<Loads>,
-    pub(crate) demand: Demand,
-    /// Shared with the picture for readers.
-    pub(crate) economy: Arc<Economy>,
-    /// What edges measured within the last seconds.
-    pub(crate) window: Window,
-    pub(crate) clusters: Clusters,
-    /// Whom this server's gossip hears.
-    members: Members,
     pub(crate) pending: Option<Pending>,
     pub(crate) asks: VecDeque<Waiting>,
     pub(crate) end_revision: u64,
@@ -66,6 +49,7 @@ pub struct Controller {
     pub(crate) schedule: Schedule,
     pub(crate) current: Current,
     pub(crate) decisions: Decisions,
+    pub(crate) observed: Observations,
 }
 
 impl Controller {
@@ -81,25 +65,25 @@ impl Controller {
             Input::Loaded(loaded) => self.load(*loaded, now),
             Input::Report(report) => {
                 if let Some(live) = &self.current.live {
-                    self.schedule.dirty |= self.reports.take(&live.fleet, report, now.mono) == Ok(true);
+                    self.schedule.dirty |= self.observed.reports.take(&live.fleet, report, now.mono) == Ok(true);
                 }
             }
-            Input::Cluster(update) => self.clusters.update(update, now.mono),
-            Input::Readings(readings) => self.read(&readings, now),
-            Input::Books(kept) => self.reopen(&kept),
+            Input::Cluster(update) => self.observed.clusters.update(update, now.mono),
+            Input::Readings(readings) => {
+                if let Some(fleet) = self.current.fleet() {
+                    self.schedule.dirty |= self.observed.read(fleet, &readings, now);
+                }
+            }
+            Input::Books(kept) => {
+                if let Some(fleet) = self.current.fleet() {
+                    self.observed.reopen(fleet, &kept);
+                }
+            }
             Input::Load(load) => self.load_report(None, &load, now.mono),
             Input::LoadElsewhere { server, at, load } => self.load_report(Some(&server), &load, at.min(now.mono)),
             Input::Ask { ticket, by, reason, ask } => {
                 let asker = Asker { ticket: Some(ticket), by, reason, asked: ask.noun() };
-                if let Some(denial) = self.not_here(now) {
-                    asker.deny(denial, &mut self.out);
-                    return self.out.take();
-                }
-                match self.no_ear() {
-                    Some(denial) if self.current.live.is_none() || self.stopped => asker.deny(denial, &mut self.out),
-                    Some(denial) => self.refuse(&asker, denial, now),
-                    None => self.asks.push_back(Waiting { asker, ask }),
-                }
+                self.enqueue(asker, ask, now);
             }
             Input::Refused { by, reason, asked, why } => {
                 self.out.note(now, &by, &reason, EventKind::Refused { asked, why });
@@ -114,19 +98,12 @@ impl Controller {
             Input::Stored { number, answer } => self.stored(number, answer, now),
             Input::Head { number, head } => self.head(number, &head, now),
             Input::Nacked { node, resource_type, generation, words } => {
-                let version = format!("generation {generation}");
-                let tries = self.on_trial(&node);
-                let decision = tries.or_else(|| self.decisions.of_generation(generation));
-                let said = format!("{resource_type}: {words}");
-                self.out.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
-                if tries.is_some() {
-                    self.said(Word::Refused, &said, now);
-                }
+                self.nacked(node, resource_type, generation, words, now);
             }
             Input::Members(heard) => {
                 let none = Fleet::default();
-                let fleet = self.current.live.as_ref().map_or(&none, |live| &*live.fleet);
-                self.schedule.dirty |= self.members.take(fleet, heard, now.mono);
+                let fleet = self.current.fleet().unwrap_or(&none);
+                self.schedule.dirty |= self.observed.members.take(fleet, heard, now.mono);
             }
             Input::Progress { generation, acked, outstanding } => {
                 self.decisions.progress(generation, acked, &outstanding, &mut self.out, now)
@@ -148,15 +125,14 @@ impl Controller {
             if self.schedule.due(now)
                 && let Some(live) = &self.current.live
             {
-                self.clusters.expect(&live.fleet, now.mono);
-                self.demand.settle(&live.fleet, now.mono);
-                self.window.forget(now.mono);
-                self.window.learn(&self.current.state.blamed, now.mono);
+                self.observed.refresh(&live.fleet, &self.current.state.blamed, now.mono);
             }
             self.play_part(now);
             self.keep_books(now);
             self.advance(now);
-            self.note_drains(now);
+            if let (Some(fleet), Some(plan)) = (self.current.fleet(), &self.decisions.published) {
+                self.observed.note_drains(fleet, plan, &self.current.intents, self.decisions.is_acknowledged(), now);
+            }
         }
         self.out.take()
     }
@@ -175,26 +151,27 @@ impl Controller {
         [Some(next), self.part_due(), weighs].into_iter().flatten().min()
     }
 
-    /// What an edge of `server` said at `at`; none: one of this server.
-    fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadIn, at: Mono) {
-        let Some(live) = &self.current.live else { return };
-        let new = Arc::make_mut(&mut self.loads).take(server, load, at);
-        if let (true, LoadIn::Reported { group, classes, .. }) = (new, load) {
-            self.demand.take(&self.names, group, classes, at);
-            if !self.rollouts.speaks_of_trial(load, at) {
-                self.window.take(&live.fleet, &self.names, load, at);
-            }
+    /// Journals a rejected xDS resource, and rolls back the canary if its edge rejected it.
+    fn nacked(&mut self, node: String, resource_type: String, generation: u64, words: String, now: Now) {
+        let version = format!("generation {generation}");
+        let tries = self.on_trial(&node);
+        let decision = tries.or_else(|| self.decisions.of_generation(generation));
+        let said = format!("{resource_type}: {words}");
+        self.out.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
+        if tries.is_some() {
+            self.said(Word::Refused, &said, now);
         }
     }
 
-    /// The grace of a drain runs from the moment when no edge sends anything there, whether or not anybody looks.
-    fn note_drains(&mut self, now: Now) {
-        let (Some(live), Some(plan)) = (&self.current.live, &self.decisions.published) else { return };
-        let drains: Vec<(u64, bool)> =
-            self.current.intents.drains.iter().map(|d| (d.id, loads::weightless(&live.fleet, plan, d))).collect();
-        let acked = self.decisions.is_acknowledged();
-        if !self.loads.noted(&drains, acked, now.mono) {
-            Arc::make_mut(&mut self.loads).note(&drains, acked, now.mono);
+    /// What an edge of `server` said at `at`; none: one of this server.
+    fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadIn, at: Mono) {
+        let Some(live) = &self.current.live else { return };
+        let new = Arc::make_mut(&mut self.observed.loads).take(server, load, at);
+        if let (true, LoadIn::Reported { group, classes, .. }) = (new, load) {
+            self.observed.demand.take(&self.observed.names, group, classes, at);
+            if !self.rollouts.speaks_of_trial(load, at) {
+                self.observed.window.take(&live.fleet, &self.observed.names, load, at);
+            }
         }
     }
 
@@ -207,9 +184,10 @@ impl Controller {
             return;
         }
         let first = self.current.live.as_ref().filter(|_| self.current.state.plan.is_none() && self.asks.is_empty());
-        if self.pending.is_none() && first.is_some_and(|live| self.clusters.are_awaited(&live.fleet, now.mono)) {
+        if self.pending.is_none() && first.is_some_and(|live| self.observed.clusters.are_awaited(&live.fleet, now.mono))
+        {
             if self.schedule.due(now) {
-                self.keep_edges(&self.view(&self.current.intents, now), false, now.mono);
+                self.keep_edges(&self.context().view(&self.current.intents, now), false, now.mono);
                 self.schedule.unmark(now);
             }
             return;
@@ -236,6 +214,18 @@ impl Controller {
         }
     }
 
+    /// Queues a request, or rejects it at once.
+    fn enqueue(&mut self, asker: Asker, ask: Ask, now: Now) {
+        if let Some(denial) = self.not_here(now) {
+            return asker.deny(denial, &mut self.out);
+        }
+        match self.no_ear() {
+            Some(denial) if self.current.live.is_none() || self.stopped => asker.deny(denial, &mut self.out),
+            Some(denial) => self.refuse(&asker, denial, now),
+            None => self.asks.push_back(Waiting { asker, ask }),
+        }
+    }
+
     /// Why a question cannot even wait.
     fn no_ear(&self) -> Option<Denial> {
         let away = "look at the store in `status`, then try again";
@@ -255,38 +245,6 @@ impl Controller {
         }
     }
 
-    /// The view of this moment under the given intents.
-    pub(crate) fn view(&self, intents: &Intents, now: Now) -> View {
-        let (traffic, endpoints) = self.window.traffic(now.mono);
-        View {
-            reports: self.reports.newest.clone(),
-            measured_demand: self.economy.with_demand(self.demand.measured(), now.wall),
-            weighed: self.economy.weighed.clone(),
-            traffic,
-            endpoints,
-            lost_members: self
-                .current
-                .live
-                .as_ref()
-                .map_or_else(Vec::new, |live| self.members.lost_for_good(&live.fleet, now.mono)),
-            held_receivers: Vec::new(),
-            pods: self.current.live.as_ref().map(|live| self.pod_view(&live.fleet, now)).unwrap_or_default(),
-            intents: intents.clone(),
-            wall: now.wall,
-        }
-    }
-
-    /// The observations that sizing needs.
-    fn pod_view(&self, fleet: &Fleet, now: Now) -> PodView {
-        if fleet.kubernetes.clusters.is_empty() {
-            return PodView::default();
-        }
-        let (plan_acknowledged, prices) = (self.decisions.is_acknowledged(), self.economy.instance_prices.clone());
-        let mut view = PodView { plan_acknowledged, prices, ..self.clusters.view(fleet, now.mono) };
-        self.loads.describe_use(&self.names, now.mono, &mut view);
-        view
-    }
-
     fn load(&mut self, loaded: Loaded, now: Now) {
         if self.current.live.is_some() {
             return;
@@ -298,6 +256,12 @@ impl Controller {
             self.take_term("server", term + 1, &gone, now);
         }
         self.schedule.mark();
+    }
+
+    /// The market and the books, without the cost of a whole [`crate::Model`].
+    #[must_use]
+    pub fn economy(&self) -> &Economy {
+        &self.observed.economy
     }
 
     /// The picture for readers; none before the store is loaded.
@@ -315,11 +279,11 @@ impl Controller {
             state: Arc::clone(&self.current.state),
             verdicts: Arc::clone(&self.senses.verdicts),
             report: Arc::clone(&self.senses.report),
-            reports: Arc::new(self.reports.newest.clone()),
+            reports: Arc::new(self.observed.reports.newest.clone()),
             at_edges: Arc::clone(&self.senses.at_edges),
             pods: Arc::clone(&self.senses.pods),
-            economy: Arc::clone(&self.economy),
-            loads: Arc::clone(&self.loads),
+            economy: Arc::clone(&self.observed.economy),
+            loads: Arc::clone(&self.observed.loads),
             intents: Arc::new(self.current.intents.clone()),
             decision: self.decisions.last_decision.clone(),
             rollout: self.rollouts.newest.clone(),
@@ -332,8 +296,8 @@ impl Controller {
             refused: self.decisions.refused,
             held: self.held,
             superseded: self.decisions.superseded,
-            lost_members: self.members.lost(&live.fleet),
-            unused: self.reports.unused.clone(),
+            lost_members: self.observed.members.lost(&live.fleet),
+            unused: self.observed.reports.unused.clone(),
             journal_dropped: self.out.journal.dropped,
             store: self.store.clone(),
         })
@@ -345,5 +309,50 @@ impl Controller {
             return self.said(Word::Declined, &denial.describe(), now);
         }
         asker.refuse(denial, &mut self.out, now);
+    }
+
+    fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
+        let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
+        let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
+        self.out.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
+    }
+
+    /// When the next weighing is due; none: nothing is weighed, or a write is under way that may change what stands.
+    fn weighs_at(&self) -> Option<Mono> {
+        self.current.live.as_ref()?.fleet.economics.as_ref()?;
+        (self.current.state.plan.is_some() && self.pending.is_none()).then_some(self.observed.economy.next)
+    }
+
+    /// Ends the notices that are over, and weighs if that is due.
+    fn keep_books(&mut self, now: Now) {
+        let Some(live) = self.current.live.clone() else { return };
+        self.schedule.dirty |= self.observed.expire_notices(&live.fleet, now);
+        let due = self.weighs_at().filter(|at| *at <= now.mono);
+        let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
+        let (view, tick) = (self.context().view(&self.current.intents, now), economics.tick);
+        let scene = Scene {
+            fleet: &live.fleet,
+            mask: &live.mask,
+            state: &self.current.state,
+            view: &view,
+            quotes: &[],
+            now: now.mono,
+        };
+        Arc::make_mut(&mut self.observed.economy).tick(scene, due, tick, now);
+        self.schedule.mark();
+    }
+
+    /// Another fleet or mask stands from now on; what was learned under the one before goes along.
+    pub(crate) fn turn(&mut self, new: &Live) {
+        self.out.push(Effect::Targets(Arc::clone(&new.fleet)));
+        let old = self.current.live.replace(new.clone());
+        self.observed.turn(old.as_ref().map(|old| &*old.fleet), &new.fleet);
+        if let Some(old) = old {
+            self.senses.turn(&old.fleet, &new.fleet);
+        }
+    }
+
+    pub(crate) fn context(&self) -> Context<'_> {
+        Context { current: &self.current, decisions: &self.decisions, observed: &self.observed }
     }
 }

@@ -174,7 +174,12 @@ impl Controller {
             }
             Health::Unknown => false,
         };
-        let since = self.reports.accusers.agreed(fleet, verdict).filter(|_| new && !is_by_edges(fleet, verdict, state));
+        let since = self
+            .observed
+            .reports
+            .accusers
+            .agreed(fleet, verdict)
+            .filter(|_| new && !is_by_edges(fleet, verdict, state));
         if let (Some(found), Some(since)) = (word(verdict.health), since) {
             let after = verdict.since.since(since);
             self.out.push(Effect::Detected(Detected { kind: accused.kind(), found, by: "probers", after }));
@@ -183,7 +188,7 @@ impl Controller {
 
     /// The same of what is no verdict of the electorate: what the edges find, and paths.
     pub(crate) fn note_found(&mut self, fleet: &Fleet, state: &State) {
-        let accusers = &self.reports.accusers;
+        let accusers = &self.observed.reports.accusers;
         let mut found = Vec::new();
         let mut blamed = |kind: &'static str, b: &Blame, endpoint: Option<EndpointIx>, before: Option<&Blame>| {
             let new = before.is_none_or(|old| old.health != b.health && old.health != Health::Down);

@@ -3,7 +3,6 @@
 //! Every server keeps its own, whether it drives or not: who takes over has the regret of the last days. Owns names and times;
 //! what is believed and what pays is the kernel's.
 
-use crate::controller::Controller;
 use crate::observe::names::Names;
 use crate::observe::solver::solve;
 use crate::protocol::input::Now;
@@ -15,7 +14,6 @@ use tidegate_domain::{
 };
 use tidegate_planner::weigh;
 use tidegate_planner::weigh::{Problem, Proposal, Scene};
-use tidegate_store::record::{EventKind, KeptBooks};
 
 /// No notice and no demand counts for longer: by then the probes and the edges know better.
 const FRESH_MAX: Millis = Millis::HOUR;
@@ -45,11 +43,17 @@ pub struct Economy {
     demand: BTreeMap<(ClassIx, GroupIx), (MilliRps, Wall)>,
     /// The last problems, and the answers to those that have one.
     solved: Arc<(Vec<Problem>, Vec<Proposal>)>,
-    next: Mono,
+    pub(crate) next: Mono,
 }
 
 impl Economy {
-    fn take(&mut self, fleet: &Fleet, names: &Names, arrived: &Arrived, now: Wall) -> Result<(), Unbelieved> {
+    pub(crate) fn take(
+        &mut self,
+        fleet: &Fleet,
+        names: &Names,
+        arrived: &Arrived,
+        now: Wall,
+    ) -> Result<(), Unbelieved> {
         let reading = arrived.reading();
         let fresh_until = reading.fresh_until.min(now + FRESH_MAX);
         match &reading.fact {
@@ -133,75 +137,11 @@ impl Economy {
             ..self.clone()
         }
     }
-}
 
-impl Controller {
-    pub(crate) fn read(&mut self, readings: &[Arrived], now: Now) {
-        let Some(live) = &self.current.live else { return };
-        let economy = Arc::make_mut(&mut self.economy);
-        let before = economy.weighed.evicted.len();
-        for arrived in readings {
-            match economy.take(&live.fleet, &self.names, arrived, now.wall) {
-                Ok(()) => economy.believed += 1,
-                Err(why) => *economy.unbelieved.entry(why).or_default() += 1,
-            }
-        }
-        // A price waits for its tick; a notice does not.
-        if economy.weighed.evicted.len() != before {
-            self.schedule.mark();
-        }
-    }
-
-    pub(crate) fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
-        let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
-        let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
-        self.out.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
-    }
-
-    /// Books of before a restart count where they are longer than those that were begun since.
-    pub(crate) fn reopen(&mut self, kept: &KeptBooks) {
-        if let Some(live) = self.current.live.as_ref().filter(|_| kept.books.clock > self.economy.books.clock) {
-            let books = tidegate_planner::carry_books(&kept.fleet, &kept.books, &live.fleet);
-            Arc::make_mut(&mut self.economy).books = Arc::new(books);
-        }
-    }
-
-    /// When the next weighing is due; none: nothing is weighed, or a write is under way that may change what stands.
-    pub(crate) fn weighs_at(&self) -> Option<Mono> {
-        self.current.live.as_ref()?.fleet.economics.as_ref()?;
-        (self.current.state.plan.is_some() && self.pending.is_none()).then_some(self.economy.next)
-    }
-
-    /// Ends the notices that are over, and weighs if that is due.
-    pub(crate) fn keep_books(&mut self, now: Now) {
-        let Some(live) = self.current.live.clone() else { return };
-        if self.economy.notices.values().any(|until| *until <= now.wall) {
-            let economy = Arc::make_mut(&mut self.economy);
-            economy.notices.retain(|_, until| *until > now.wall);
-            economy.weighed.evicted = economy.evicted(&live.fleet);
-            self.schedule.mark();
-        }
-        let due = self.weighs_at().filter(|at| *at <= now.mono);
-        let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
-        let (view, tick) = (self.view(&self.current.intents, now), economics.tick);
-        let scene = Scene {
-            fleet: &live.fleet,
-            mask: &live.mask,
-            state: &self.current.state,
-            view: &view,
-            quotes: &[],
-            now: now.mono,
-        };
-        let economy = Arc::make_mut(&mut self.economy);
+    /// Runs the evaluation that was due at `due`, and schedules the next.
+    pub(crate) fn tick(&mut self, scene: Scene, due: Mono, tick: Millis, now: Now) {
         // Ticks that were slept through are not booked: nobody saw their prices.
-        economy.next = if economy.weighings > 0 && due + tick > now.mono { due + tick } else { now.mono + tick };
-        economy.weigh(scene, tick);
-        self.schedule.mark();
-    }
-
-    /// The market and the books, without the cost of a whole [`crate::Model`].
-    #[must_use]
-    pub fn economy(&self) -> &Economy {
-        &self.economy
+        self.next = if self.weighings > 0 && due + tick > now.mono { due + tick } else { now.mono + tick };
+        self.weigh(scene, tick);
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod endpoints;
 pub(crate) mod loads;
 pub(crate) mod members;
 pub(crate) mod names;
+pub(crate) mod observations;
 pub(crate) mod outliers;
 pub(crate) mod reports;
 pub(crate) mod sample;

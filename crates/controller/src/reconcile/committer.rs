@@ -104,7 +104,7 @@ impl Controller {
     /// One cycle under the change; writes whatever came of it.
     pub(crate) fn decide(&mut self, change: Change, now: Now) {
         let Some(old) = self.current.live.clone() else { return };
-        let (input, live) = self.cycle_input(&old, &change, now);
+        let (input, live) = self.context().cycle_input(&old, &change, now);
         self.keep_edges(&input.view, change.turn.is_some(), now.mono);
         // Made again where it is refused, which is rare: a copy would cost every cycle.
         let cycle = || tidegate_planner::cycle(&input);
@@ -133,29 +133,6 @@ impl Controller {
         self.write(change, Outcome { live, input, output, moved, safety, tries: None }, now);
     }
 
-    pub(crate) fn cycle_input(&self, old: &Live, change: &Change, now: Now) -> (CycleInput, Live) {
-        let mut view = self.view(change.intents.as_ref().unwrap_or(&self.current.intents), now);
-        let (live, state) = match &change.turn {
-            None => (old.clone(), (*self.current.state).clone()),
-            Some(Turn { live: new, .. }) => {
-                // Until the change is kept, reports still come in under the fleet that stands.
-                view.reports = self.reports.turned(&old.fleet, &new.fleet);
-                let mut demand = self.demand.clone();
-                demand.turn(&old.fleet, &new.fleet);
-                let economy = self.economy.turned(&old.fleet, &new.fleet);
-                view.measured_demand = economy.with_demand(demand.measured(), now.wall);
-                view.weighed = economy.weighed;
-                // Its indexes are of the fleet before: measured anew within seconds.
-                view.traffic.clear();
-                view.endpoints.clear();
-                view.pods = self.clusters.view(&new.fleet, now.mono);
-                (new.clone(), tidegate_planner::carry_over(&old.fleet, &self.current.state, &new.fleet))
-            }
-        };
-        let (fleet, mask) = (Arc::clone(&live.fleet), Arc::clone(&live.mask));
-        (CycleInput { fleet, mask, state, view, now: now.mono }, live)
-    }
-
     /// The linter found a fault: a request is refused whole, else the standing plan goes on, with an alarm.
     fn not_authorised(&mut self, change: Change, input: &CycleInput, output: CycleOutput, fault: String, now: Now) {
         self.decisions.refused += 1;
@@ -175,7 +152,7 @@ impl Controller {
     /// Judges without moving: a write is under way and nothing can be kept.
     pub(crate) fn sense(&mut self, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
-        let (input, _) = self.cycle_input(&live, &Change::default(), now);
+        let (input, _) = self.context().cycle_input(&live, &Change::default(), now);
         self.keep_edges(&input.view, false, now.mono);
         let output = tidegate_planner::cycle(&input);
         self.schedule.unmark(now);
@@ -364,7 +341,7 @@ impl Controller {
             let plan = output.state.plan.clone();
             self.adopt(if newer { self.under_newer_senses(output) } else { output }, now);
             if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
-                Arc::make_mut(&mut self.loads).set(&live.fleet, &plan);
+                Arc::make_mut(&mut self.observed.loads).set(&live.fleet, &plan);
                 let (fleet, written) = (Arc::clone(&live.fleet), (pending.end.sequence, pending.cycled));
                 self.decisions.committed(&decision, fleet, Arc::new(plan), written, &mut self.out, now);
             }

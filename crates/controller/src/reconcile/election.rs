@@ -149,8 +149,8 @@ impl Controller {
 
     /// Whether half of the fleet's probers have said anything lately.
     fn hears_probers(&self, now: Now) -> bool {
-        let lately = self.reports.newest.iter().flatten().filter(|r| r.arrived + QUIET >= now.mono);
-        lately.count() * 2 >= self.reports.newest.len()
+        let lately = self.observed.reports.newest.iter().flatten().filter(|r| r.arrived + QUIET >= now.mono);
+        lately.count() * 2 >= self.observed.reports.newest.len()
     }
 
     /// What the part asks for now: a beat, or to take over. A driver that no longer hears its probers sees no outage: its beats say so,

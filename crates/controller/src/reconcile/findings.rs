@@ -64,7 +64,7 @@ impl Controller {
     pub(crate) fn keep_edges(&mut self, view: &View, turns: bool, now: Mono) {
         if !turns {
             self.senses.pods = Arc::new(view.pods.clone());
-            self.reports.accusers.look(view, now);
+            self.observed.reports.accusers.look(view, now);
         }
         let (demand, traffic, endpoints) = (view.measured_demand.clone(), view.traffic.clone(), view.endpoints.clone());
         let kept = AtEdges { demand, traffic, endpoints };

@@ -4,7 +4,6 @@
 //! over must be able to decide at once.
 
 use crate::controller::Controller;
-use crate::observe::names::Names;
 use crate::protocol::effect::Effect;
 use crate::protocol::input::{Candidate, Loaded, Now};
 use crate::state::current::Live;
@@ -65,7 +64,7 @@ impl Controller {
             // What stood before stands again at once: edges that ask must find the last good plan, not wait for news.
             let plan = Arc::new(plan);
             self.decisions.published = Some(Arc::clone(&plan));
-            Arc::make_mut(&mut self.loads).set(&fleet, &plan);
+            Arc::make_mut(&mut self.observed.loads).set(&fleet, &plan);
             self.out.push(Effect::Publish { fleet, plan, generation: self.decisions.generation, decision });
         }
         self.follow_trial(trial, now);
@@ -87,20 +86,6 @@ impl Controller {
         self.current.documents = sources;
         let mask = Arc::new(bundle.mask(&fleet, None).mask);
         (fleet, mask)
-    }
-
-    /// Another fleet or mask stands from now on; what was learned under the one before goes along.
-    pub(crate) fn turn(&mut self, new: &Live) {
-        self.out.push(Effect::Targets(Arc::clone(&new.fleet)));
-        let old = self.current.live.replace(new.clone());
-        self.names = Names::of(&new.fleet);
-        self.reports.turn(old.as_ref().map(|old| &*old.fleet), &new.fleet);
-        if let Some(old) = old {
-            self.senses.turn(&old.fleet, &new.fleet);
-            self.demand.turn(&old.fleet, &new.fleet);
-            self.economy = Arc::new(self.economy.turned(&old.fleet, &new.fleet));
-            self.window.turn(&old.fleet, &new.fleet);
-        }
     }
 }
 

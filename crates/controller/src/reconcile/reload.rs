@@ -123,14 +123,14 @@ impl Controller {
             let lift = "wait until `tidegate config history` shows its end, or end it with `tidegate config rollback --reason WHY`";
             return Err(Denial::new(DenialKind::OnTrial, why, lift));
         }
-        let fare = |edge: &str| self.window.fare(edge, now.mono);
+        let fare = |edge: &str| self.observed.window.fare(edge, now.mono);
         let untried = |edge: &str| self.untried(changed, edge, now).len();
         canary::choose(fleets, named.as_deref(), edges, fare, untried).cloned()
     }
 
     /// What a trial at `edge` would say nothing of.
     fn untried<'a>(&self, changed: &'a [Changed], edge: &str, now: Now) -> Vec<&'a str> {
-        let too_few = |which| self.window.issued(edge, which, now.mono) < TRIED_BY;
+        let too_few = |which| self.observed.window.issued(edge, which, now.mono) < TRIED_BY;
         changed.iter().filter(|c| c.met_by.is_none_or(too_few)).map(|c| c.what.as_str()).collect()
     }
 

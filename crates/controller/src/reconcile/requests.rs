@@ -89,7 +89,7 @@ impl Controller {
             by: Subject(clip(&asker.by, SUBJECT_MAX)),
             at: same.map_or(now.wall, |d| d.at),
         };
-        let view = self.view(&self.current.intents, now);
+        let view = self.context().view(&self.current.intents, now);
         let preview =
             tidegate_planner::drain_check(&live.fleet, &live.mask, &self.current.state, &view, &drain, now.mono)
                 .map_err(|refusal| unsafe_drain(&refusal))?;

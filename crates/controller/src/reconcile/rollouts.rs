@@ -123,7 +123,7 @@ impl Controller {
     /// Plans under a configuration that passed, records the plan, and lets one edge have it.
     pub(crate) fn try_first(&mut self, passed: Passed, change: &Change, asked: (Asker, Answer), now: Now) {
         let Some(old) = self.current.live.clone() else { return };
-        let (input, live) = self.cycle_input(&old, change, now);
+        let (input, live) = self.context().cycle_input(&old, change, now);
         let output = match tidegate_planner::authorize(&input, tidegate_planner::cycle(&input)) {
             Ok(authorized) => authorized.into_inner(),
             Err(refusal) => {
@@ -169,8 +169,9 @@ impl Controller {
     pub(crate) fn begin_trial(&mut self, mut trial: OnTrial, decision: &Decision, sequence: u64, now: Now) {
         (self.decisions.decision_id, self.decisions.last_decision_sequence) = (decision.id, sequence);
         let served = served(&trial.passed.row, Arc::clone(&trial.passed.turn.live.fleet), Arc::clone(&trial.plan));
-        (trial.sent, trial.before) = (now.mono, self.window.fare(&served.edge, now.mono));
-        let before = self.current.live.iter().flat_map(|live| self.window.fares(&live.fleet, &served.edge, now.mono));
+        (trial.sent, trial.before) = (now.mono, self.observed.window.fare(&served.edge, now.mono));
+        let before =
+            self.current.live.iter().flat_map(|live| self.observed.window.fares(&live.fleet, &served.edge, now.mono));
         trial.classes = before.map(|(class, fare)| (class, (fare, Fare::default()))).collect();
         self.rollouts.trial = Some(trial);
         self.out.push(Effect::Try(Some(served)));

@@ -33,6 +33,11 @@ pub(crate) struct Current {
 }
 
 impl Current {
+    /// The fleet in effect; none before the store is loaded.
+    pub(crate) fn fleet(&self) -> Option<&Fleet> {
+        self.live.as_ref().map(|live| &*live.fleet)
+    }
+
     /// Overrides that end within 15 minutes are announced once.
     pub(crate) fn announce(&mut self, out: &mut Outbox, now: Now) {
         let Some(live) = &self.live else { return };

@@ -1,6 +1,7 @@
 //! The committed state, pending changes to it, and the snapshot that readers get.
 
 pub(crate) mod change;
+pub(crate) mod context;
 pub(crate) mod current;
 pub(crate) mod decisions;
 pub(crate) mod intents;
