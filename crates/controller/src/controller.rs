@@ -19,7 +19,7 @@ use crate::state::stages::Word;
 use crate::storage::outbox::Outbox;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Millis, Mono};
+use tidegate_domain::{CycleOutput, Fleet, Millis, Mono};
 use tidegate_planner::weigh::Scene;
 use tidegate_store::record::EventKind;
 
@@ -187,7 +187,8 @@ impl Controller {
         if self.pending.is_none() && first.is_some_and(|live| self.observed.clusters.are_awaited(&live.fleet, now.mono))
         {
             if self.schedule.due(now) {
-                self.keep_edges(&self.context().view(&self.current.intents, now), false, now.mono);
+                let view = self.context().view(&self.current.intents, now);
+                self.senses.keep_edges(&view, &mut self.observed.reports.accusers, false, now.mono);
                 self.schedule.unmark(now);
             }
             return;
@@ -354,5 +355,14 @@ impl Controller {
 
     pub(crate) fn context(&self) -> Context<'_> {
         Context { current: &self.current, decisions: &self.decisions, observed: &self.observed }
+    }
+
+    /// Makes a cycle's output the current state.
+    pub(crate) fn adopt(&mut self, output: CycleOutput, now: Now) {
+        // The first decision that is made with this verdict known: the one that has just been kept, or the next.
+        let decision =
+            self.decisions.decision_id + 1 + u64::from(self.pending.as_ref().is_some_and(|p| p.decision.is_some()));
+        self.schedule.wake = output.wake;
+        self.senses.adopt(output, &mut self.current, &self.observed.reports.accusers, decision, &mut self.out, now);
     }
 }

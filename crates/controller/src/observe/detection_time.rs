@@ -3,9 +3,8 @@
 //! Owns that memory, for metrics alone. Refuses to be asked by any decision, and to count who may not vote: a vantage that died
 //! with an accusation on its lips says nothing of the next outage.
 
-use crate::controller::Controller;
-use crate::protocol::effect::{Detected, Effect};
-use std::collections::BTreeMap;
+use crate::protocol::effect::Detected;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     Accused, Blame, EndpointIx, Fleet, Health, Mono, PathFrom, ProviderIx, RegionIx, ServiceIx, State, TargetState,
     Traffic, VantageIx, VantageReport, Verdict, View, VoteKind,
@@ -129,6 +128,61 @@ impl Accusers {
         let all = (0..fleet.vantages.len()).map(VantageIx::from).filter(side);
         nth(all.filter_map(|v| self.of_region(fleet, v, to, Health::Down)).collect(), 2)
     }
+
+    /// For the metrics: how long it took to call down or gray what had lived. `from`: what stood before.
+    pub(crate) fn note_detected(
+        &self,
+        lived: &mut BTreeSet<Accused>,
+        fleet: &Fleet,
+        verdict: &Verdict,
+        from: Health,
+        state: &State,
+    ) -> Option<Detected> {
+        let accused = verdict.accused;
+        // What comes back from Unknown as it was is found no second time.
+        let new = match verdict.health {
+            Health::Down => lived.remove(&accused),
+            Health::Degraded => {
+                lived.insert(accused);
+                from == Health::Healthy
+            }
+            Health::Healthy => {
+                lived.insert(accused);
+                false
+            }
+            Health::Unknown => false,
+        };
+        let since = self.agreed(fleet, verdict).filter(|_| new && !is_by_edges(fleet, verdict, state));
+        let (found, after) = (word(verdict.health)?, verdict.since.since(since?));
+        Some(Detected { kind: accused.kind(), found, by: "probers", after })
+    }
+
+    /// The same of what is no verdict of the electorate: what the edges find, and paths.
+    pub(crate) fn note_found(&self, fleet: &Fleet, previous: &State, state: &State) -> Vec<Detected> {
+        let mut found = Vec::new();
+        let mut blamed = |kind: &'static str, b: &Blame, endpoint: Option<EndpointIx>, before: Option<&Blame>| {
+            let new = before.is_none_or(|old| old.health != b.health && old.health != Health::Down);
+            let since = self.edges.get(&(b.service, b.region, endpoint)).filter(|_| new);
+            if let (Some(word), Some(since)) = (word(b.health), since) {
+                found.push(Detected { kind, found: word, by: "edges", after: b.since.since(*since) });
+            }
+        };
+        for b in &state.blamed {
+            let before = previous.blamed.iter().find(|o| (o.service, o.region) == (b.service, b.region));
+            blamed("place", b, None, before);
+        }
+        for o in &state.outliers {
+            let before = previous.outliers.iter().find(|old| old.endpoint == o.endpoint);
+            blamed("endpoint", &o.blame, Some(o.endpoint), before.map(|old| &old.blame));
+        }
+        let stood = |from, to| previous.paths.iter().any(|p| (p.from, p.to) == (from, to));
+        for p in state.paths.iter().filter(|p| !stood(p.from, p.to)) {
+            if let Some(since) = self.not_reached(fleet, p.from, p.to) {
+                found.push(Detected { kind: "path", found: "down", by: "probers", after: p.since.since(since) });
+            }
+        }
+        found
+    }
 }
 
 /// The moment at which the `n`-th began; counted from 1.
@@ -155,64 +209,6 @@ fn is_by_edges(fleet: &Fleet, verdict: &Verdict, state: &State) -> bool {
     };
     let blamed = state.blamed.iter().chain(state.outliers.iter().map(|o| &o.blame));
     !verdict.is_by_probers() && blamed.filter(|b| word(b.health).is_some()).any(here)
-}
-
-impl Controller {
-    /// For the metrics: how long it took to call down or gray what had lived. `from`: what stood before.
-    pub(crate) fn note_detected(&mut self, fleet: &Fleet, verdict: &Verdict, from: Health, state: &State) {
-        let accused = verdict.accused;
-        // What comes back from Unknown as it was is found no second time.
-        let new = match verdict.health {
-            Health::Down => self.senses.lived.remove(&accused),
-            Health::Degraded => {
-                self.senses.lived.insert(accused);
-                from == Health::Healthy
-            }
-            Health::Healthy => {
-                self.senses.lived.insert(accused);
-                false
-            }
-            Health::Unknown => false,
-        };
-        let since = self
-            .observed
-            .reports
-            .accusers
-            .agreed(fleet, verdict)
-            .filter(|_| new && !is_by_edges(fleet, verdict, state));
-        if let (Some(found), Some(since)) = (word(verdict.health), since) {
-            let after = verdict.since.since(since);
-            self.out.push(Effect::Detected(Detected { kind: accused.kind(), found, by: "probers", after }));
-        }
-    }
-
-    /// The same of what is no verdict of the electorate: what the edges find, and paths.
-    pub(crate) fn note_found(&mut self, fleet: &Fleet, state: &State) {
-        let accusers = &self.observed.reports.accusers;
-        let mut found = Vec::new();
-        let mut blamed = |kind: &'static str, b: &Blame, endpoint: Option<EndpointIx>, before: Option<&Blame>| {
-            let new = before.is_none_or(|old| old.health != b.health && old.health != Health::Down);
-            let since = accusers.edges.get(&(b.service, b.region, endpoint)).filter(|_| new);
-            if let (Some(word), Some(since)) = (word(b.health), since) {
-                found.push(Detected { kind, found: word, by: "edges", after: b.since.since(*since) });
-            }
-        };
-        for b in &state.blamed {
-            let before = self.current.state.blamed.iter().find(|o| (o.service, o.region) == (b.service, b.region));
-            blamed("place", b, None, before);
-        }
-        for o in &state.outliers {
-            let before = self.current.state.outliers.iter().find(|old| old.endpoint == o.endpoint);
-            blamed("endpoint", &o.blame, Some(o.endpoint), before.map(|old| &old.blame));
-        }
-        let stood = |from, to| self.current.state.paths.iter().any(|p| (p.from, p.to) == (from, to));
-        for p in state.paths.iter().filter(|p| !stood(p.from, p.to)) {
-            if let Some(since) = accusers.not_reached(fleet, p.from, p.to) {
-                found.push(Detected { kind: "path", found: "down", by: "probers", after: p.since.since(since) });
-            }
-        }
-        self.out.extend(found.into_iter().map(Effect::Detected));
-    }
 }
 
 #[cfg(test)]

@@ -105,7 +105,7 @@ impl Controller {
     pub(crate) fn decide(&mut self, change: Change, now: Now) {
         let Some(old) = self.current.live.clone() else { return };
         let (input, live) = self.context().cycle_input(&old, &change, now);
-        self.keep_edges(&input.view, change.turn.is_some(), now.mono);
+        self.senses.keep_edges(&input.view, &mut self.observed.reports.accusers, change.turn.is_some(), now.mono);
         // Made again where it is refused, which is rare: a copy would cost every cycle.
         let cycle = || tidegate_planner::cycle(&input);
         self.schedule.unmark(now);
@@ -153,7 +153,7 @@ impl Controller {
     pub(crate) fn sense(&mut self, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
         let (input, _) = self.context().cycle_input(&live, &Change::default(), now);
-        self.keep_edges(&input.view, false, now.mono);
+        self.senses.keep_edges(&input.view, &mut self.observed.reports.accusers, false, now.mono);
         let output = tidegate_planner::cycle(&input);
         self.schedule.unmark(now);
         self.adopt(standing(&input, output), now);
@@ -339,7 +339,8 @@ impl Controller {
         }
         if let Some(output) = pending.output {
             let plan = output.state.plan.clone();
-            self.adopt(if newer { self.under_newer_senses(output) } else { output }, now);
+            let (state, wake) = (&self.current.state, self.schedule.wake);
+            self.adopt(if newer { self.senses.under_newer_senses(output, state, wake) } else { output }, now);
             if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
                 Arc::make_mut(&mut self.observed.loads).set(&live.fleet, &plan);
                 let (fleet, written) = (Arc::clone(&live.fleet), (pending.end.sequence, pending.cycled));
@@ -349,55 +350,6 @@ impl Controller {
         if let Some((asker, answer)) = pending.asked {
             asker.grant(answer, &mut self.out);
         }
-    }
-
-    /// The output's weights with the senses of now: it waited for the store while they went on.
-    fn under_newer_senses(&self, output: CycleOutput) -> CycleOutput {
-        // What the plan is made of comes from the plan; what the senses have found since stays.
-        let State { plan, ramps, moved, forced, returning, displaced, received, pools, .. } = output.state;
-        let State {
-            endpoints,
-            regions,
-            providers,
-            recent_downs,
-            before_downs,
-            cut_off,
-            paths,
-            blamed,
-            outliers,
-            apis,
-            partition,
-            suspected_paths,
-            unheard,
-            followed,
-            ..
-        } = (*self.current.state).clone();
-        let state = State {
-            endpoints,
-            regions,
-            providers,
-            recent_downs,
-            plan,
-            before_downs,
-            ramps,
-            moved,
-            forced,
-            returning,
-            displaced,
-            cut_off,
-            paths,
-            blamed,
-            outliers,
-            apis,
-            partition,
-            suspected_paths,
-            unheard,
-            received,
-            followed,
-            pools,
-        };
-        let (verdicts, report) = ((*self.senses.verdicts).clone(), (*self.senses.report).clone());
-        CycleOutput { state, verdicts, report, wake: self.schedule.wake }
     }
 }
 
