@@ -7,9 +7,10 @@ use crate::protocol::input::{Ask, Input, LoadIn, Loaded, Now, StoreState};
 use crate::reconcile::committer::{Hold, Pending};
 use crate::reconcile::election::Part;
 use crate::reconcile::findings::Senses;
-use crate::reconcile::overrides;
+use crate::reconcile::reload::{self, Reload};
 use crate::reconcile::rollouts::Rollouts;
-use crate::state::change::{Asker, Waiting};
+use crate::reconcile::{overrides, requests};
+use crate::state::change::{Asked, Asker, Change, Waiting};
 use crate::state::context::Context;
 use crate::state::current::{Current, Live};
 use crate::state::decisions::Decisions;
@@ -108,7 +109,11 @@ impl Controller {
             Input::Progress { generation, acked, outstanding } => {
                 self.decisions.progress(generation, acked, &outstanding, &mut self.out, now)
             }
-            Input::Trial { id, seen } => self.tried(id, seen, now),
+            Input::Trial { id, seen } => {
+                if let Some((word, how)) = self.rollouts.tried(id, seen) {
+                    self.said(word, &how, now);
+                }
+            }
             Input::Followed(loaded) => self.followed(*loaded, now),
             Input::Driver { revision, driver } => self.heard_driver(revision, driver, now),
             Input::Led(answer) => self.led(answer, now),
@@ -154,7 +159,7 @@ impl Controller {
     /// Journals a rejected xDS resource, and rolls back the canary if its edge rejected it.
     fn nacked(&mut self, node: String, resource_type: String, generation: u64, words: String, now: Now) {
         let version = format!("generation {generation}");
-        let tries = self.on_trial(&node);
+        let tries = self.rollouts.on_trial(&node);
         let decision = tries.or_else(|| self.decisions.of_generation(generation));
         let said = format!("{resource_type}: {words}");
         self.out.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
@@ -177,7 +182,7 @@ impl Controller {
 
     fn advance(&mut self, now: Now) {
         if !self.drives() {
-            self.leave_trial(now);
+            self.rollouts.leave_trial(&mut self.out, now);
             if self.schedule.due(now) {
                 self.sense(now);
             }
@@ -193,7 +198,9 @@ impl Controller {
             }
             return;
         }
-        self.watch_trial(now);
+        if let Some((word, how)) = self.rollouts.watch_trial(self.current.fleet(), now) {
+            self.said(word, &how, now);
+        }
         if self.pending.is_some() {
             return self.wait_for_store(now);
         }
@@ -354,7 +361,12 @@ impl Controller {
     }
 
     pub(crate) fn context(&self) -> Context<'_> {
-        Context { current: &self.current, decisions: &self.decisions, observed: &self.observed }
+        Context {
+            current: &self.current,
+            decisions: &self.decisions,
+            observed: &self.observed,
+            journal: &self.out.journal,
+        }
     }
 
     /// Makes a cycle's output the current state.
@@ -364,5 +376,60 @@ impl Controller {
             self.decisions.decision_id + 1 + u64::from(self.pending.as_ref().is_some_and(|p| p.decision.is_some()));
         self.schedule.wake = output.wake;
         self.senses.adopt(output, &mut self.current, &self.observed.reports.accusers, decision, &mut self.out, now);
+    }
+
+    /// Reports an event to the canary, unless its promotion is being written.
+    pub(crate) fn said(&mut self, word: Word, how: &str, now: Now) {
+        // On its way to all: only the answer to that counts.
+        let given = self.pending.as_ref().is_some_and(|p| p.turn.is_some());
+        if given && word != Word::Declined {
+            return;
+        }
+        self.rollouts.said(word, how, &mut self.out, now);
+    }
+
+    /// Gives all edges what one has tried for long enough. True: it is on its way.
+    fn give_to_all(&mut self, now: Now) -> bool {
+        let Some(change) = reload::promotion(self.context(), &self.rollouts, now) else { return false };
+        self.decide(change, now);
+        true
+    }
+
+    fn begin_ask(&mut self, Waiting { asker, ask }: Waiting, now: Now) {
+        let Some(live) = self.current.live.clone() else { return };
+        let cx = self.context();
+        let change = match ask {
+            Ask::Drain { place, service, lasting, grace, dry_run } => {
+                requests::ask_drain(cx, &live, &asker, (&place, service.as_deref()), (lasting, grace), dry_run, now)
+            }
+            Ask::Restore { place, service, dry_run } => {
+                requests::ask_restore(cx, &live, &asker, (&place, service.as_deref()), dry_run, now)
+            }
+            Ask::Automation { pause, safety, economic, lasting } => {
+                overrides::ask_automation(cx, &asker, pause, (safety, economic), lasting.map(|l| now.wall + l))
+            }
+            Ask::Invite { vantage, lasting } => {
+                requests::ask_invite(&live.fleet, &asker, &vantage, now.wall + lasting, &mut self.out, now)
+            }
+            Ask::ProviderApi { provider, trouble, lasting } => {
+                overrides::ask_provider_api(cx, &live, &asker, &provider, trouble, (lasting, now.wall))
+            }
+            Ask::Database { database, order } => Ok(requests::ask_database(cx, &asker, database, order)),
+            Ask::Ramp(ramp) => Ok(overrides::ask_ramp(cx, &asker, ramp, now)),
+            Ask::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run } => {
+                let how = Reload { from, removals, yes_remove, accept_gap, changes, first, dry_run };
+                reload::ask_reload(cx, &self.rollouts, &live, &asker, *candidate, how, now)
+            }
+            Ask::Withdraw { id } => self.rollouts.ask_withdraw(&asker, id, &mut self.out, now),
+        };
+        match change {
+            Ok(Asked::Told(answer)) => asker.grant(answer, &mut self.out),
+            Ok(Asked::Changes(change, answer)) => self.decide(Change { asked: Some((asker, answer)), ..*change }, now),
+            Ok(Asked::Tries(tries, answer)) => {
+                let (passed, change) = *tries;
+                self.try_first(passed, &change, (asker, answer), now);
+            }
+            Err(denial) => self.refuse(&asker, denial, now),
+        }
     }
 }

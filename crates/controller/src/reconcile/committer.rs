@@ -302,7 +302,7 @@ impl Controller {
             draft.puts.push((keys::TERM.to_owned(), self.term.to_be_bytes().to_vec()));
         }
         draft.puts.push((keys::END.to_owned(), keys::encode_end(&draft.end)));
-        draft.puts.extend(self.config_rows(&mut pending, now));
+        draft.puts.extend(self.rollouts.config_rows(&mut pending.rows, pending.documents, self.context(), now));
         self.out.journal.sent(&draft);
         (pending.end, pending.told, pending.phase) = (draft.end, draft.told, Phase::UnderWay(now.mono));
         let (number, safety, end_revision) = (pending.number, pending.safety, self.end_revision);
@@ -335,7 +335,9 @@ impl Controller {
             (self.current.intents, self.current.intents_stored) = (intents, true);
         }
         if let (Some(trial), Some(decision)) = (pending.trial, &pending.decision) {
-            self.begin_trial(*trial, decision, pending.end.sequence, now);
+            let (sequence, fleet) = (pending.end.sequence, self.current.fleet());
+            (self.decisions.decision_id, self.decisions.last_decision_sequence) = (decision.id, sequence);
+            self.rollouts.begin_trial(*trial, (decision, sequence), fleet, &self.observed.window, &mut self.out, now);
         }
         if let Some(output) = pending.output {
             let plan = output.state.plan.clone();

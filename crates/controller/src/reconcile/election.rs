@@ -290,7 +290,7 @@ impl Controller {
         (self.term, self.term_seen) = (term, self.term_seen.max(term));
         self.out.journal.elsewhere = false;
         self.out.note(now, who, "", EventKind::TermTaken { term });
-        self.take_back_orphan(now);
+        self.rollouts.take_back_orphan(&mut self.out, now);
         for id in gone {
             let alarm = format!("drain #{id} has ended: the fleet no longer has its place");
             self.out.note(now, "server", "", EventKind::AlarmRaised { alarm });
@@ -307,7 +307,7 @@ impl Controller {
         self.store = StoreState::Well;
         let pending = pending.or_else(|| self.pending.take());
         // Whoever drives now takes it back, and puts that on record.
-        self.end_trial(now);
+        self.rollouts.end_trial(&mut self.out, now);
         self.rollouts.forget();
         self.out.journal.abandon();
         let askers = pending.and_then(|p| p.asked).map(|(asker, _)| asker).into_iter();

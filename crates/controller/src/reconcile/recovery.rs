@@ -67,7 +67,8 @@ impl Controller {
             Arc::make_mut(&mut self.observed.loads).set(&fleet, &plan);
             self.out.push(Effect::Publish { fleet, plan, generation: self.decisions.generation, decision });
         }
-        self.follow_trial(trial, now);
+        let trial = trial.filter(|_| !self.drives());
+        self.rollouts.follow_trial(trial, self.current.fleet(), &mut self.out, now);
         gone
     }
 

@@ -1,183 +1,146 @@
 //! What people ask: resolved against the fleet, judged by the kernel, recorded, then answered.
 
-use crate::controller::Controller;
 use crate::protocol::effect::{Answer, Denial, DenialKind};
-use crate::protocol::input::{Ask, Now};
-use crate::reconcile::reload::Reload;
-use crate::state::change::{Asked, Asker, Change, Waiting};
+use crate::protocol::input::Now;
+use crate::state::change::{Asked, Asker, Change};
+use crate::state::context::Context;
 use crate::state::current::Live;
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
 use crate::storage::journal::{clip, event};
+use crate::storage::outbox::Outbox;
 use std::sync::Arc;
 use tidegate_domain::{Drain, Fleet, Millis, Subject, Wall};
 use tidegate_planner::{DrainPreview, DrainRefusal};
 use tidegate_store::record::{EventKind, Place};
 
-/// A drain as it was asked for.
-#[derive(Debug)]
-struct Wish {
-    place: String,
-    service: Option<String>,
-    lasting: Option<Millis>,
-    grace: Millis,
+pub(crate) fn ask_drain(
+    cx: Context,
+    live: &Live,
+    asker: &Asker,
+    (place, service): (&str, Option<&str>),
+    (lasting, grace): (Option<Millis>, Millis),
     dry_run: bool,
+    now: Now,
+) -> Result<Asked, Denial> {
+    let scope = intents::scope(&live.fleet, place)?;
+    let service = intents::service(&live.fleet, service)?;
+    let same = cx.current.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
+    if let Some(same) = same.filter(|d| d.until.is_none() && lasting.is_none()) {
+        let (id, by, why) = (same.id, &same.by.0, &same.reason);
+        let sentence = format!("drain #{id} of {} stands already (by {by}: {why})", place);
+        return Ok(Asked::Told(Answer { id, ..Answer::unchanged(vec![sentence]) }));
+    }
+    if same.is_none() && cx.current.intents.drains.len() >= intents::DRAINS_MAX {
+        let why = format!("{} drains stand already", intents::DRAINS_MAX);
+        return Err(Denial::new(DenialKind::TooMany, why, "restore a place, or drain a provider as a whole"));
+    }
+    let until = lasting.map(|l| now.wall + l);
+    let drain = Drain {
+        // The end rises with every drain that is kept: no id is given twice.
+        id: same.map_or(cx.journal.end.sequence + 1, |d| d.id),
+        scope,
+        service,
+        until,
+        grace,
+        reason: clip(&asker.reason, REASON_MAX),
+        by: Subject(clip(&asker.by, SUBJECT_MAX)),
+        at: same.map_or(now.wall, |d| d.at),
+    };
+    let view = cx.view(&cx.current.intents, now);
+    let preview = tidegate_planner::drain_check(&live.fleet, &live.mask, &cx.current.state, &view, &drain, now.mono)
+        .map_err(|refusal| unsafe_drain(&refusal))?;
+    let mut sentences = steps(&preview, &live.fleet, place);
+    if same.is_some() {
+        sentences.insert(0, prolonged(&drain, place, now.wall));
+    }
+    let plans = cx.decisions.published.clone().map(|now| (now, Arc::new(preview.plan)));
+    if dry_run {
+        return Ok(Asked::Told(Answer { plans, ..Answer::unchanged(sentences) }));
+    }
+    let place = named(place)?;
+    let of = service.map(|s| live.fleet.services[s.at()].name.clone());
+    let kind = EventKind::DrainRequested { id: drain.id, place, service: of, until };
+    let mut intents = cx.current.intents.clone();
+    intents.restores.retain(|r| r.scope != scope || r.service != service);
+    intents.drains.retain(|d| d.id != drain.id);
+    let answer = Answer { id: drain.id, sentences, plans, changed: true };
+    intents.drains.push(drain);
+    intents.drains.sort_by_key(|d| d.id);
+    let events = vec![event(&asker.by, &asker.reason, kind)];
+    let change = Change { intents: Some(intents), events, ..Change::default() };
+    Ok(Asked::Changes(Box::new(change), answer))
 }
 
-impl Controller {
-    pub(crate) fn begin_ask(&mut self, Waiting { asker, ask }: Waiting, now: Now) {
-        let Some(live) = self.current.live.clone() else { return };
-        let change = match ask {
-            Ask::Drain { place, service, lasting, grace, dry_run } => {
-                self.ask_drain(&live, &asker, &Wish { place, service, lasting, grace, dry_run }, now)
-            }
-            Ask::Restore { place, service, dry_run } => {
-                self.ask_restore(&live, &asker, (&place, service.as_deref()), dry_run, now)
-            }
-            Ask::Automation { pause, safety, economic, lasting } => {
-                self.ask_automation(&asker, pause, (safety, economic), lasting.map(|l| now.wall + l))
-            }
-            Ask::Invite { vantage, lasting } => self.ask_invite(&live.fleet, &asker, &vantage, now.wall + lasting, now),
-            Ask::ProviderApi { provider, trouble, lasting } => {
-                self.ask_provider_api(&live, &asker, &provider, trouble, (lasting, now.wall))
-            }
-            Ask::Database { database, order } => {
-                let events = vec![event(&asker.by, &asker.reason, EventKind::DatabaseOrdered { database, order })];
-                // With the intents as they are: only a change of these is answered after its write.
-                let change = Change { intents: Some(self.current.intents.clone()), events, ..Change::default() };
-                Ok(Asked::Changes(Box::new(change), Answer::unchanged(Vec::new())))
-            }
-            Ask::Ramp(ramp) => Ok(self.ask_ramp(&asker, ramp, now)),
-            Ask::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run } => {
-                let how = Reload { from, removals, yes_remove, accept_gap, changes, first, dry_run };
-                self.ask_reload(&live, &asker, *candidate, how, now)
-            }
-            Ask::Withdraw { id } => self.ask_withdraw(&asker, id, now),
-        };
-        match change {
-            Ok(Asked::Told(answer)) => asker.grant(answer, &mut self.out),
-            Ok(Asked::Changes(change, answer)) => self.decide(Change { asked: Some((asker, answer)), ..*change }, now),
-            Ok(Asked::Tries(tries, answer)) => {
-                let (passed, change) = *tries;
-                self.try_first(passed, &change, (asker, answer), now);
-            }
-            Err(denial) => self.refuse(&asker, denial, now),
-        }
-    }
+/// Nothing of the plan changes: it is put on record, and the shell makes the token.
+pub(crate) fn ask_invite(
+    fleet: &Fleet,
+    asker: &Asker,
+    vantage: &str,
+    until: Wall,
+    out: &mut Outbox,
+    now: Now,
+) -> Result<Asked, Denial> {
+    let found = fleet.vantages.iter().find(|v| v.name.as_str() == vantage).map(|v| v.name.clone());
+    let Some(vantage) = found else {
+        let known: Vec<&str> = fleet.vantages.iter().map(|v| v.name.as_str()).collect();
+        let lift = format!("name one of: {}; a new one is added to the configuration first", known.join(", "));
+        return Err(Denial::new(DenialKind::NotFound, format!("the fleet has no vantage `{vantage}`"), lift));
+    };
+    let sentence = format!("the token lets one prober in as {vantage}, once");
+    out.note(now, &asker.by, &asker.reason, EventKind::ProberInvited { vantage, until });
+    Ok(Asked::Told(Answer { id: 0, sentences: vec![sentence], plans: None, changed: true }))
+}
 
-    fn ask_drain(&mut self, live: &Live, asker: &Asker, wish: &Wish, now: Now) -> Result<Asked, Denial> {
-        let scope = intents::scope(&live.fleet, &wish.place)?;
-        let service = intents::service(&live.fleet, wish.service.as_deref())?;
-        let same = self.current.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
-        if let Some(same) = same.filter(|d| d.until.is_none() && wish.lasting.is_none()) {
-            let (id, by, why) = (same.id, &same.by.0, &same.reason);
-            let sentence = format!("drain #{id} of {} stands already (by {by}: {why})", wish.place);
-            return Ok(Asked::Told(Answer { id, ..Answer::unchanged(vec![sentence]) }));
-        }
-        if same.is_none() && self.current.intents.drains.len() >= intents::DRAINS_MAX {
-            let why = format!("{} drains stand already", intents::DRAINS_MAX);
-            return Err(Denial::new(DenialKind::TooMany, why, "restore a place, or drain a provider as a whole"));
-        }
-        let until = wish.lasting.map(|l| now.wall + l);
-        let drain = Drain {
-            // The end rises with every drain that is kept: no id is given twice.
-            id: same.map_or(self.out.journal.end.sequence + 1, |d| d.id),
-            scope,
-            service,
-            until,
-            grace: wish.grace,
-            reason: clip(&asker.reason, REASON_MAX),
-            by: Subject(clip(&asker.by, SUBJECT_MAX)),
-            at: same.map_or(now.wall, |d| d.at),
-        };
-        let view = self.context().view(&self.current.intents, now);
-        let preview =
-            tidegate_planner::drain_check(&live.fleet, &live.mask, &self.current.state, &view, &drain, now.mono)
-                .map_err(|refusal| unsafe_drain(&refusal))?;
-        let mut sentences = steps(&preview, &live.fleet, &wish.place);
-        if same.is_some() {
-            sentences.insert(0, prolonged(&drain, &wish.place, now.wall));
-        }
-        let plans = self.decisions.published.clone().map(|now| (now, Arc::new(preview.plan)));
-        if wish.dry_run {
-            return Ok(Asked::Told(Answer { plans, ..Answer::unchanged(sentences) }));
-        }
-        let place = named(&wish.place)?;
-        let of = service.map(|s| live.fleet.services[s.at()].name.clone());
-        let kind = EventKind::DrainRequested { id: drain.id, place, service: of, until };
-        let mut intents = self.current.intents.clone();
-        intents.restores.retain(|r| r.scope != scope || r.service != service);
-        intents.drains.retain(|d| d.id != drain.id);
-        let answer = Answer { id: drain.id, sentences, plans, changed: true };
-        intents.drains.push(drain);
-        intents.drains.sort_by_key(|d| d.id);
-        let events = vec![event(&asker.by, &asker.reason, kind)];
-        let change = Change { intents: Some(intents), events, ..Change::default() };
-        Ok(Asked::Changes(Box::new(change), answer))
+pub(crate) fn ask_restore(
+    cx: Context,
+    live: &Live,
+    asker: &Asker,
+    (place, service): (&str, Option<&str>),
+    dry_run: bool,
+    now: Now,
+) -> Result<Asked, Denial> {
+    let scope = intents::scope(&live.fleet, place)?;
+    let service = intents::service(&live.fleet, service)?;
+    if let Some(wider) = intents::wider(&live.fleet, &cx.current.intents.drains, scope, service) {
+        let whole = intents::place(&live.fleet, wider.scope);
+        let why = format!("{place} stays drained by drain #{} of {whole}, which covers more", wider.id);
+        let of = if wider.service.is_none() { "all its services" } else { "that service" };
+        return Err(Denial::new(
+            DenialKind::Covered,
+            why,
+            format!("restore {whole} for {of}, then drain the rest anew"),
+        ));
     }
+    let mut intents = cx.current.intents.clone();
+    let ended = intents::restore(&live.fleet, &mut intents, scope, service, now.wall);
+    let mut sentences: Vec<String> = ended
+        .iter()
+        .map(|d| {
+            let of = intents::place(&live.fleet, d.scope);
+            format!("drain #{} of {of} ends ({}: {})", d.id, d.by.0, d.reason)
+        })
+        .collect();
+    if ended.is_empty() {
+        sentences.push(format!("no drain of {place} stands"));
+    }
+    let leave = "may fill again once it is healthy, by the slow ramp, without waiting for minimum residency";
+    sentences.push(format!("{place} {leave}"));
+    if dry_run {
+        return Ok(Asked::Told(Answer::unchanged(sentences)));
+    }
+    let of = service.map(|s| live.fleet.services[s.at()].name.clone());
+    let events = vec![event(&asker.by, &asker.reason, EventKind::Restored { place: named(place)?, service: of })];
+    let answer = Answer { id: 0, sentences, plans: None, changed: true };
+    let change = Change { intents: Some(intents), events, ..Change::default() };
+    Ok(Asked::Changes(Box::new(change), answer))
+}
 
-    /// Nothing of the plan changes: it is put on record, and the shell makes the token.
-    fn ask_invite(
-        &mut self,
-        fleet: &Fleet,
-        asker: &Asker,
-        vantage: &str,
-        until: Wall,
-        now: Now,
-    ) -> Result<Asked, Denial> {
-        let found = fleet.vantages.iter().find(|v| v.name.as_str() == vantage).map(|v| v.name.clone());
-        let Some(vantage) = found else {
-            let known: Vec<&str> = fleet.vantages.iter().map(|v| v.name.as_str()).collect();
-            let lift = format!("name one of: {}; a new one is added to the configuration first", known.join(", "));
-            return Err(Denial::new(DenialKind::NotFound, format!("the fleet has no vantage `{vantage}`"), lift));
-        };
-        let sentence = format!("the token lets one prober in as {vantage}, once");
-        self.out.note(now, &asker.by, &asker.reason, EventKind::ProberInvited { vantage, until });
-        Ok(Asked::Told(Answer { id: 0, sentences: vec![sentence], plans: None, changed: true }))
-    }
-
-    fn ask_restore(
-        &mut self,
-        live: &Live,
-        asker: &Asker,
-        (place, service): (&str, Option<&str>),
-        dry_run: bool,
-        now: Now,
-    ) -> Result<Asked, Denial> {
-        let scope = intents::scope(&live.fleet, place)?;
-        let service = intents::service(&live.fleet, service)?;
-        if let Some(wider) = intents::wider(&live.fleet, &self.current.intents.drains, scope, service) {
-            let whole = intents::place(&live.fleet, wider.scope);
-            let why = format!("{place} stays drained by drain #{} of {whole}, which covers more", wider.id);
-            let of = if wider.service.is_none() { "all its services" } else { "that service" };
-            return Err(Denial::new(
-                DenialKind::Covered,
-                why,
-                format!("restore {whole} for {of}, then drain the rest anew"),
-            ));
-        }
-        let mut intents = self.current.intents.clone();
-        let ended = intents::restore(&live.fleet, &mut intents, scope, service, now.wall);
-        let mut sentences: Vec<String> = ended
-            .iter()
-            .map(|d| {
-                let of = intents::place(&live.fleet, d.scope);
-                format!("drain #{} of {of} ends ({}: {})", d.id, d.by.0, d.reason)
-            })
-            .collect();
-        if ended.is_empty() {
-            sentences.push(format!("no drain of {place} stands"));
-        }
-        let leave = "may fill again once it is healthy, by the slow ramp, without waiting for minimum residency";
-        sentences.push(format!("{place} {leave}"));
-        if dry_run {
-            return Ok(Asked::Told(Answer::unchanged(sentences)));
-        }
-        let of = service.map(|s| live.fleet.services[s.at()].name.clone());
-        let events = vec![event(&asker.by, &asker.reason, EventKind::Restored { place: named(place)?, service: of })];
-        let answer = Answer { id: 0, sentences, plans: None, changed: true };
-        let change = Change { intents: Some(intents), events, ..Change::default() };
-        Ok(Asked::Changes(Box::new(change), answer))
-    }
+/// Journals a database command; the caller forwards it once it is stored.
+pub(crate) fn ask_database(cx: Context, asker: &Asker, database: String, order: String) -> Asked {
+    let events = vec![event(&asker.by, &asker.reason, EventKind::DatabaseOrdered { database, order })];
+    // With the intents as they are: only a change of these is answered after its write.
+    let change = Change { intents: Some(cx.current.intents.clone()), events, ..Change::default() };
+    Asked::Changes(Box::new(change), Answer::unchanged(Vec::new()))
 }
 
 fn named(place: &str) -> Result<Place, Denial> {

@@ -5,19 +5,22 @@
 
 use crate::controller::Controller;
 use crate::observe::canary::{self, Aftermath};
+use crate::observe::window::Window;
 use crate::protocol::effect::{Answer, Denial, DenialKind, Effect, Trial};
 use crate::protocol::input::{LoadIn, Now, Tried};
 use crate::reconcile::committer::{Bodies, Outcome, Pending};
 use crate::state::change::{Asked, Asker, Change, Passed};
+use crate::state::context::Context;
 use crate::state::stages::{self, Word};
 use crate::storage::journal::{clip, event, told_decision};
+use crate::storage::outbox::Outbox;
 use crate::storage::{keys, persist};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::RolloutStage::{Back, Taken, Trying, Watched};
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Revision, Subject};
 use tidegate_planner::trial::{Fare, breaks, worse};
-use tidegate_store::record::{CommittedPlan, Decision, Event, EventKind, Rollout, encode_rollout};
+use tidegate_store::record::{CommittedPlan, Decision, EventKind, Rollout, encode_rollout};
 
 /// The edge has so long to take it.
 const PATIENCE: Millis = Millis(10_000);
@@ -65,7 +68,7 @@ pub(crate) struct OnTrial {
     /// The same two of each class that it had before.
     classes: BTreeMap<String, (Fare, Fare)>,
     /// It fared well for long enough.
-    passes: bool,
+    pub(crate) passes: bool,
 }
 
 impl OnTrial {
@@ -117,6 +120,189 @@ impl Rollouts {
         }
         self.after.as_ref().is_some_and(|a| a.edge == *edge && at < a.until)
     }
+
+    /// Takes what is said of the trial, and does what the table says.
+    pub(crate) fn said(&mut self, word: Word, how: &str, out: &mut Outbox, now: Now) {
+        let Some(trial) = &mut self.trial else { return };
+        let Some(step) = stages::next(trial.passed.row.stage, word) else { return };
+        let how = if how.is_empty() { String::new() } else { format!(": {how}") };
+        trial.passed.row.stage = step.to;
+        trial.passed.row.why = clip(&format!("{}{how}", step.sentence), WHY_MAX);
+        trial.taken = Some(now.mono);
+        let mut row = trial.passed.row.clone();
+        if step.to == Back {
+            row.ended = Some(now.wall);
+            self.ended.1 += 1;
+            self.end_trial(out, now);
+        }
+        self.stands(row, out, now);
+    }
+
+    /// The trial's plan is recorded, as `decision`, in the journal's entry `sequence`: the edge may have it.
+    pub(crate) fn begin_trial(
+        &mut self,
+        mut trial: OnTrial,
+        (decision, sequence): (&Decision, u64),
+        fleet: Option<&Fleet>,
+        window: &Window,
+        out: &mut Outbox,
+        now: Now,
+    ) {
+        let served = served(&trial.passed.row, Arc::clone(&trial.passed.turn.live.fleet), Arc::clone(&trial.plan));
+        (trial.sent, trial.before) = (now.mono, window.fare(&served.edge, now.mono));
+        let before = fleet.into_iter().flat_map(|fleet| window.fares(fleet, &served.edge, now.mono));
+        trial.classes = before.map(|(class, fare)| (class, (fare, Fare::default()))).collect();
+        self.trial = Some(trial);
+        out.push(Effect::Try(Some(served)));
+        out.push(Effect::Tell(told_decision(sequence, now.mono, decision)));
+    }
+
+    /// The edge is served as all others from now on.
+    pub(crate) fn end_trial(&mut self, out: &mut Outbox, now: Now) {
+        let Some(trial) = self.trial.take() else { return };
+        self.after = Some(Aftermath { edge: trial.passed.row.edge, until: now.mono + AFTER });
+        out.push(Effect::Try(None));
+    }
+
+    /// Keeps how a rollout stands, and tells it.
+    fn stands(&mut self, row: Rollout, out: &mut Outbox, now: Now) {
+        self.is_now(&row);
+        let Rollout { id, to, edge, stage, why: words, decision, .. } = row;
+        out.note_of(now, "server", Some(decision), EventKind::RolloutMoved { id, to, edge, stage, words });
+    }
+
+    /// A trial that was led by whoever drove before is taken back: what was seen of it is lost. No edge here is served it: what stands
+    /// was taken first.
+    pub(crate) fn take_back_orphan(&mut self, out: &mut Outbox, now: Now) {
+        let orphan = self.newest.clone().filter(|_| self.trial.is_none());
+        if let Some(row) = orphan
+            && let Some(step) = stages::next(row.stage, Word::Orphaned)
+        {
+            let why = step.sentence.to_owned();
+            self.stands(Rollout { stage: step.to, why, ended: Some(now.wall), ..row }, out, now);
+        }
+    }
+
+    /// What an edge tries that another server leads: it may be connected here.
+    pub(crate) fn follow_trial(
+        &mut self,
+        trial: Option<(CommittedPlan, Fleet)>,
+        fleet: Option<&Fleet>,
+        out: &mut Outbox,
+        now: Now,
+    ) {
+        let led = self.newest.as_ref().zip(trial);
+        let led = led.map(|(row, (plan, fleet))| served(row, Arc::new(fleet), Arc::new(plan.plan)));
+        if led.is_some() || self.led.is_some() {
+            let settle = fleet.map_or(Millis(0), |fleet| fleet.rules.settle);
+            self.led = led.as_ref().map(|_| now.mono + LED + settle);
+            out.push(Effect::Try(led));
+        }
+    }
+
+    /// Who leads a trial ends it in time. One whose end cannot be seen, because the store is away, is over.
+    pub(crate) fn leave_trial(&mut self, out: &mut Outbox, now: Now) {
+        if self.led.take_if(|until| *until <= now.mono).is_some() {
+            out.push(Effect::Try(None));
+        }
+    }
+
+    /// What the shell sees of the edge on trial.
+    pub(crate) fn tried(&self, id: u64, seen: Tried) -> Option<(Word, String)> {
+        self.trial.as_ref().filter(|t| t.passed.row.id == id).map(|_| match seen {
+            Tried::Taken => (Word::Took, String::new()),
+            Tried::Untold { words } => (Word::Untold, words),
+            Tried::Gone => (Word::Left, String::new()),
+        })
+    }
+
+    /// Whether `node` tries a configuration; the decision that planned it.
+    pub(crate) fn on_trial(&self, node: &str) -> Option<u64> {
+        let row = self.trial.as_ref().map(|t| &t.passed.row);
+        row.filter(|r| r.edge == node).map(|r| r.decision)
+    }
+
+    /// Looks how the edge fares. What got worse is taken back at once.
+    pub(crate) fn watch_trial(&mut self, fleet: Option<&Fleet>, now: Now) -> Option<(Word, String)> {
+        let watch = fleet.map_or(WATCH_MIN, |fleet| fleet.rules.settle.max(WATCH_MIN));
+        // Also once it has passed: it may have to wait for the store.
+        let trial = self.trial.as_mut()?;
+        let taken = trial.taken.filter(|_| trial.passed.row.stage == Watched);
+        match taken {
+            None if trial.sent + PATIENCE > now.mono => None,
+            None => Some((Word::Silent, format!("no answer for {PATIENCE}"))),
+            Some(taken) => match trial.worse(now.mono.since(taken)) {
+                None => {
+                    trial.passes = taken + watch <= now.mono;
+                    None
+                }
+                Some(how) => Some((Word::Worse, how)),
+            },
+        }
+    }
+
+    /// A person ends the trial.
+    pub(crate) fn ask_withdraw(
+        &mut self,
+        asker: &Asker,
+        id: Option<u64>,
+        out: &mut Outbox,
+        now: Now,
+    ) -> Result<Asked, Denial> {
+        let row = self.trial.as_ref().map(|t| &t.passed.row).filter(|r| id.is_none_or(|id| id == r.id));
+        let Some(Rollout { id, to, edge, .. }) = row else {
+            let lift = "`tidegate config history` shows what came of each";
+            return Err(Denial::new(DenialKind::NotFound, "no edge is trying that configuration", lift));
+        };
+        let sentences = vec![format!("configuration {to} is taken back at edge {edge}; no other edge has seen it")];
+        let answer = Answer { id: *id, sentences, plans: None, changed: true };
+        self.said(Word::Withdrawn, &format!("{}: {}", asker.by, asker.reason), out, now);
+        Ok(Asked::Told(answer))
+    }
+
+    /// The rows that go with a write, as puts. What stood before there were any begins the history.
+    pub(crate) fn config_rows(
+        &self,
+        rows: &mut Vec<Rollout>,
+        documents: bool,
+        cx: Context,
+        now: Now,
+    ) -> Vec<(String, Vec<u8>)> {
+        let Rollouts { newest, due, .. } = self;
+        let own: Vec<u64> = rows.iter().map(|r| r.id).collect();
+        rows.extend(due.iter().filter(|d| !own.contains(&d.id)).cloned());
+        if newest.is_none() && rows.is_empty() && (cx.current.documents_stored || documents) {
+            rows.extend(Self::first_row(cx, now));
+        }
+        rows.sort_by_key(|r| r.id);
+        let mut puts: Vec<_> = rows.iter().map(|r| (keys::config(r.id), encode_rollout(r))).collect();
+        if let Some(last) = rows.last() {
+            let last = newest.as_ref().filter(|n| n.id > last.id).unwrap_or(last);
+            puts.push((keys::ROLLOUT.to_owned(), encode_rollout(last)));
+        }
+        puts
+    }
+
+    fn first_row(cx: Context, now: Now) -> Option<Rollout> {
+        Some(Rollout {
+            id: cx.journal.end.sequence + 1,
+            at: now.wall,
+            by: Subject("server".to_owned()),
+            reason: String::new(),
+            from: Revision::default(),
+            to: cx.current.live.as_ref()?.fleet.revision,
+            documents: persist::root_of(&cx.current.documents)?,
+            changes: Vec::new(),
+            edge: String::new(),
+            group: String::new(),
+            decision: 0,
+            sequence: 0,
+            plan: None,
+            stage: Taken,
+            why: "it stood when this history began".to_owned(),
+            ended: Some(now.wall),
+        })
+    }
 }
 
 impl Controller {
@@ -163,189 +349,5 @@ impl Controller {
         (pending.trial, pending.rows) = (Some(Box::new(trial)), vec![row]);
         (pending.decision, pending.asked) = (Some(decision), Some(asked));
         self.send(draft, bodies, pending, now);
-    }
-
-    /// The trial's plan is recorded, as `decision`, in the journal's entry `sequence`: the edge may have it.
-    pub(crate) fn begin_trial(&mut self, mut trial: OnTrial, decision: &Decision, sequence: u64, now: Now) {
-        (self.decisions.decision_id, self.decisions.last_decision_sequence) = (decision.id, sequence);
-        let served = served(&trial.passed.row, Arc::clone(&trial.passed.turn.live.fleet), Arc::clone(&trial.plan));
-        (trial.sent, trial.before) = (now.mono, self.observed.window.fare(&served.edge, now.mono));
-        let before =
-            self.current.live.iter().flat_map(|live| self.observed.window.fares(&live.fleet, &served.edge, now.mono));
-        trial.classes = before.map(|(class, fare)| (class, (fare, Fare::default()))).collect();
-        self.rollouts.trial = Some(trial);
-        self.out.push(Effect::Try(Some(served)));
-        self.out.push(Effect::Tell(told_decision(sequence, now.mono, decision)));
-    }
-
-    /// Takes what is said of the trial, and does what the table says.
-    pub(crate) fn said(&mut self, word: Word, how: &str, now: Now) {
-        // On its way to all: only the answer to that counts.
-        let given = self.pending.as_ref().is_some_and(|p| p.turn.is_some());
-        if given && word != Word::Declined {
-            return;
-        }
-        let Some(trial) = &mut self.rollouts.trial else { return };
-        let Some(step) = stages::next(trial.passed.row.stage, word) else { return };
-        let how = if how.is_empty() { String::new() } else { format!(": {how}") };
-        trial.passed.row.stage = step.to;
-        trial.passed.row.why = clip(&format!("{}{how}", step.sentence), WHY_MAX);
-        trial.taken = Some(now.mono);
-        let mut row = trial.passed.row.clone();
-        if step.to == Back {
-            row.ended = Some(now.wall);
-            self.rollouts.ended.1 += 1;
-            self.end_trial(now);
-        }
-        self.stands(row, now);
-    }
-
-    /// The edge is served as all others from now on.
-    pub(crate) fn end_trial(&mut self, now: Now) {
-        let Some(trial) = self.rollouts.trial.take() else { return };
-        self.rollouts.after = Some(Aftermath { edge: trial.passed.row.edge, until: now.mono + AFTER });
-        self.out.push(Effect::Try(None));
-    }
-
-    /// Keeps how a rollout stands, and tells it.
-    fn stands(&mut self, row: Rollout, now: Now) {
-        self.rollouts.is_now(&row);
-        let Rollout { id, to, edge, stage, why: words, decision, .. } = row;
-        self.out.note_of(now, "server", Some(decision), EventKind::RolloutMoved { id, to, edge, stage, words });
-    }
-
-    /// A trial that was led by whoever drove before is taken back: what was seen of it is lost. No edge here is served it: what stands
-    /// was taken first.
-    pub(crate) fn take_back_orphan(&mut self, now: Now) {
-        let orphan = self.rollouts.newest.clone().filter(|_| self.rollouts.trial.is_none());
-        if let Some(row) = orphan
-            && let Some(step) = stages::next(row.stage, Word::Orphaned)
-        {
-            let why = step.sentence.to_owned();
-            self.stands(Rollout { stage: step.to, why, ended: Some(now.wall), ..row }, now);
-        }
-    }
-
-    /// What an edge tries that another server leads: it may be connected here.
-    pub(crate) fn follow_trial(&mut self, trial: Option<(CommittedPlan, Fleet)>, now: Now) {
-        let led = self.rollouts.newest.as_ref().zip(trial).filter(|_| !self.drives());
-        let led = led.map(|(row, (plan, fleet))| served(row, Arc::new(fleet), Arc::new(plan.plan)));
-        if led.is_some() || self.rollouts.led.is_some() {
-            let settle = self.current.live.as_ref().map_or(Millis(0), |live| live.fleet.rules.settle);
-            self.rollouts.led = led.as_ref().map(|_| now.mono + LED + settle);
-            self.out.push(Effect::Try(led));
-        }
-    }
-
-    /// Who leads a trial ends it in time. One whose end cannot be seen, because the store is away, is over.
-    pub(crate) fn leave_trial(&mut self, now: Now) {
-        if self.rollouts.led.take_if(|until| *until <= now.mono).is_some() {
-            self.out.push(Effect::Try(None));
-        }
-    }
-
-    /// What the shell sees of the edge on trial.
-    pub(crate) fn tried(&mut self, id: u64, seen: Tried, now: Now) {
-        if self.rollouts.trial.as_ref().is_some_and(|t| t.passed.row.id == id) {
-            let (word, how) = match seen {
-                Tried::Taken => (Word::Took, String::new()),
-                Tried::Untold { words } => (Word::Untold, words),
-                Tried::Gone => (Word::Left, String::new()),
-            };
-            self.said(word, &how, now);
-        }
-    }
-
-    /// Whether `node` tries a configuration; the decision that planned it.
-    pub(crate) fn on_trial(&self, node: &str) -> Option<u64> {
-        let row = self.rollouts.trial.as_ref().map(|t| &t.passed.row);
-        row.filter(|r| r.edge == node).map(|r| r.decision)
-    }
-
-    /// Looks how the edge fares. What got worse is taken back at once.
-    pub(crate) fn watch_trial(&mut self, now: Now) {
-        let watch = self.current.live.as_ref().map_or(WATCH_MIN, |live| live.fleet.rules.settle.max(WATCH_MIN));
-        // Also once it has passed: it may have to wait for the store.
-        let Some(trial) = self.rollouts.trial.as_mut() else { return };
-        let taken = trial.taken.filter(|_| trial.passed.row.stage == Watched);
-        let (word, how) = match taken {
-            None if trial.sent + PATIENCE > now.mono => return,
-            None => (Word::Silent, format!("no answer for {PATIENCE}")),
-            Some(taken) => match trial.worse(now.mono.since(taken)) {
-                None => {
-                    trial.passes = taken + watch <= now.mono;
-                    return;
-                }
-                Some(how) => (Word::Worse, how),
-            },
-        };
-        self.said(word, &how, now);
-    }
-
-    /// Gives all edges what one has tried for long enough. True: it is on its way.
-    pub(crate) fn give_to_all(&mut self, now: Now) -> bool {
-        let passed = self.rollouts.trial.as_ref().filter(|t| t.passes).map(|t| t.passed.clone());
-        let (Some(live), Some(mut passed)) = (self.current.live.clone(), passed) else { return false };
-        let Rollout { by, reason, to, .. } = &passed.row;
-        let asked = format!("the configuration {to}");
-        let asker = Asker { ticket: None, by: by.0.clone(), reason: reason.clone(), asked };
-        passed.row.why = stages::next(passed.row.stage, Word::Well).map_or("", |step| step.sentence).to_owned();
-        let Rollout { id, to, edge, why: words, decision, .. } = passed.row.clone();
-        let (mut change, answer) = self.turning(&live, &asker, passed, now);
-        let kind = EventKind::RolloutMoved { id, to, edge, stage: Taken, words };
-        change.events.push(Event { decision: Some(decision), ..event("server", "", kind) });
-        self.decide(Change { asked: Some((asker, answer)), ..change }, now);
-        true
-    }
-
-    /// A person ends the trial.
-    pub(crate) fn ask_withdraw(&mut self, asker: &Asker, id: Option<u64>, now: Now) -> Result<Asked, Denial> {
-        let row = self.rollouts.trial.as_ref().map(|t| &t.passed.row).filter(|r| id.is_none_or(|id| id == r.id));
-        let Some(Rollout { id, to, edge, .. }) = row else {
-            let lift = "`tidegate config history` shows what came of each";
-            return Err(Denial::new(DenialKind::NotFound, "no edge is trying that configuration", lift));
-        };
-        let sentences = vec![format!("configuration {to} is taken back at edge {edge}; no other edge has seen it")];
-        let answer = Answer { id: *id, sentences, plans: None, changed: true };
-        self.said(Word::Withdrawn, &format!("{}: {}", asker.by, asker.reason), now);
-        Ok(Asked::Told(answer))
-    }
-
-    /// The rows that go with a write, as puts. What stood before there were any begins the history.
-    pub(crate) fn config_rows(&self, pending: &mut Pending, now: Now) -> Vec<(String, Vec<u8>)> {
-        let Rollouts { newest, due, .. } = &self.rollouts;
-        let own: Vec<u64> = pending.rows.iter().map(|r| r.id).collect();
-        pending.rows.extend(due.iter().filter(|d| !own.contains(&d.id)).cloned());
-        if newest.is_none() && pending.rows.is_empty() && (self.current.documents_stored || pending.documents) {
-            pending.rows.extend(self.first_row(now));
-        }
-        pending.rows.sort_by_key(|r| r.id);
-        let mut puts: Vec<_> = pending.rows.iter().map(|r| (keys::config(r.id), encode_rollout(r))).collect();
-        if let Some(last) = pending.rows.last() {
-            let last = newest.as_ref().filter(|n| n.id > last.id).unwrap_or(last);
-            puts.push((keys::ROLLOUT.to_owned(), encode_rollout(last)));
-        }
-        puts
-    }
-
-    fn first_row(&self, now: Now) -> Option<Rollout> {
-        Some(Rollout {
-            id: self.out.journal.end.sequence + 1,
-            at: now.wall,
-            by: Subject("server".to_owned()),
-            reason: String::new(),
-            from: Revision::default(),
-            to: self.current.live.as_ref()?.fleet.revision,
-            documents: persist::root_of(&self.current.documents)?,
-            changes: Vec::new(),
-            edge: String::new(),
-            group: String::new(),
-            decision: 0,
-            sequence: 0,
-            plan: None,
-            stage: Taken,
-            why: "it stood when this history began".to_owned(),
-            ended: Some(now.wall),
-        })
     }
 }

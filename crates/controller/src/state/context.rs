@@ -5,6 +5,7 @@ use crate::protocol::input::Now;
 use crate::state::change::{Change, Turn};
 use crate::state::current::{Current, Live};
 use crate::state::decisions::Decisions;
+use crate::storage::journal::Journal;
 use std::sync::Arc;
 use tidegate_domain::{CycleInput, Intents, View};
 
@@ -14,6 +15,7 @@ pub(crate) struct Context<'a> {
     pub(crate) current: &'a Current,
     pub(crate) decisions: &'a Decisions,
     pub(crate) observed: &'a Observations,
+    pub(crate) journal: &'a Journal,
 }
 
 impl Context<'_> {
