@@ -2,10 +2,10 @@
 
 use crate::observe::economy::Economy;
 use crate::observe::observations::Observations;
-use crate::protocol::effect::{Denial, DenialKind, Effect};
-use crate::protocol::input::{Ask, Input, LoadIn, Loaded, Now, StoreState};
+use crate::protocol::effect::{Denial, DenialKind, Effect, Identity};
+use crate::protocol::input::{Ask, Input, LoadIn, Loaded, Now, StoreState, Stored};
 use crate::reconcile::committer::{Hold, Pending};
-use crate::reconcile::election::Part;
+use crate::reconcile::election::{Election, Takeover};
 use crate::reconcile::findings::Senses;
 use crate::reconcile::reload::{self, Reload};
 use crate::reconcile::rollouts::Rollouts;
@@ -22,7 +22,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tidegate_domain::{CycleOutput, Fleet, Millis, Mono};
 use tidegate_planner::weigh::Scene;
-use tidegate_store::record::EventKind;
+use tidegate_store::record::{Driver, EventKind};
 
 /// Questions that may wait; one more is refused.
 const ASKS_MAX: usize = 64;
@@ -33,24 +33,18 @@ pub struct Controller {
     pub(crate) pending: Option<Pending>,
     pub(crate) asks: VecDeque<Waiting>,
     pub(crate) end_revision: u64,
-    pub(crate) term: u64,
-    /// The highest term that this server has seen, whoever had it: the store may forget it.
-    pub(crate) term_seen: u64,
     /// Configurations that were sent, and the one that an edge tries.
     pub(crate) rollouts: Rollouts,
     pub(crate) senses: Senses,
     pub(crate) store: StoreState,
     pub(crate) hold: Hold,
     pub(crate) held: u64,
-    /// Another server has the store: nothing is decided any more.
-    pub(crate) stopped: bool,
-    /// Whether this server drives.
-    pub(crate) part: Part,
     pub(crate) out: Outbox,
     pub(crate) schedule: Schedule,
     pub(crate) current: Current,
     pub(crate) decisions: Decisions,
     pub(crate) observed: Observations,
+    pub(crate) election: Election,
 }
 
 impl Controller {
@@ -58,6 +52,14 @@ impl Controller {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// One of several servers on one store: it follows until it is its turn to drive.
+    #[must_use]
+    pub fn among(me: Identity) -> Self {
+        let mut follower = Self { election: Election::among(me), ..Self::default() };
+        follower.out.journal.abandon();
+        follower
     }
 
     /// Takes one input. Decides nothing yet: call [`Self::step`] once after all inputs that are ready.
@@ -115,8 +117,12 @@ impl Controller {
                 }
             }
             Input::Followed(loaded) => self.followed(*loaded, now),
-            Input::Driver { revision, driver } => self.heard_driver(revision, driver, now),
-            Input::Led(answer) => self.led(answer, now),
+            Input::Driver { revision, driver } => self.election.heard_driver(revision, driver, now),
+            Input::Led(answer) => {
+                if let Some(takeover) = self.election.led(answer, self.decisions.generation, now) {
+                    self.take_over(takeover, now);
+                }
+            }
             Input::Looked(store) => self.looked(store),
             Input::Beaten { number, answer } => self.beaten(number, &answer, now),
             Input::Tick => {}
@@ -126,13 +132,13 @@ impl Controller {
 
     /// Decides once on all that is known, and says what to do. While a write is under way it decides nothing.
     pub fn step(&mut self, now: Now) -> Vec<Effect> {
-        if self.current.live.is_some() && !self.stopped {
+        if self.current.live.is_some() && !self.election.stopped {
             if self.schedule.due(now)
                 && let Some(live) = &self.current.live
             {
                 self.observed.refresh(&live.fleet, &self.current.state.blamed, now.mono);
             }
-            self.play_part(now);
+            self.election.play_part(&self.observed.reports, &self.schedule, &mut self.out, now);
             self.keep_books(now);
             self.advance(now);
             if let (Some(fleet), Some(plan)) = (self.current.fleet(), &self.decisions.published) {
@@ -145,7 +151,7 @@ impl Controller {
     /// When `step` should be called though nothing happens; none: only an input helps.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        self.current.live.as_ref().filter(|_| !self.stopped)?;
+        self.current.live.as_ref().filter(|_| !self.election.stopped)?;
         let next = match &self.pending {
             Some(pending) => pending.again_at(self.schedule.beat()),
             // A question waits: the next step is due as soon as this one has ended.
@@ -153,7 +159,7 @@ impl Controller {
             None => self.schedule.beat(),
         };
         let weighs = self.weighs_at().map(|at| at.max(self.schedule.cycled));
-        [Some(next), self.part_due(), weighs].into_iter().flatten().min()
+        [Some(next), self.election.part_due(), weighs].into_iter().flatten().min()
     }
 
     /// Journals a rejected xDS resource, and rolls back the canary if its edge rejected it.
@@ -224,11 +230,11 @@ impl Controller {
 
     /// Queues a request, or rejects it at once.
     fn enqueue(&mut self, asker: Asker, ask: Ask, now: Now) {
-        if let Some(denial) = self.not_here(now) {
+        if let Some(denial) = self.election.not_here(&self.store, now) {
             return asker.deny(denial, &mut self.out);
         }
         match self.no_ear() {
-            Some(denial) if self.current.live.is_none() || self.stopped => asker.deny(denial, &mut self.out),
+            Some(denial) if self.current.live.is_none() || self.election.stopped => asker.deny(denial, &mut self.out),
             Some(denial) => self.refuse(&asker, denial, now),
             None => self.asks.push_back(Waiting { asker, ask }),
         }
@@ -237,7 +243,7 @@ impl Controller {
     /// Why a question cannot even wait.
     fn no_ear(&self) -> Option<Denial> {
         let away = "look at the store in `status`, then try again";
-        if self.stopped {
+        if self.election.stopped {
             let why = "another server has written to this store: this one decides nothing any more";
             Some(Denial::new(DenialKind::Unavailable, why, "ask the other server"))
         } else if self.current.live.is_none() {
@@ -260,10 +266,22 @@ impl Controller {
         let (term, version) = (loaded.term, loaded.version.clone());
         let gone = self.stand(loaded, now);
         self.out.note(now, "server", "", EventKind::Started { version });
-        if matches!(self.part, Part::Alone) {
+        if self.election.is_alone() {
             self.take_term("server", term + 1, &gone, now);
         }
         self.schedule.mark();
+    }
+
+    /// Whether this server decides. One that follows serves, senses, and refuses what people ask.
+    #[must_use]
+    pub fn drives(&self) -> bool {
+        self.election.drives()
+    }
+
+    /// Who drives, as far as this server knew at its last cycle; none: nobody, or the only server of its store.
+    #[must_use]
+    pub fn driver(&self) -> Option<Driver> {
+        self.election.driver(&self.schedule)
     }
 
     /// The market and the books, without the cost of a whole [`crate::Model`].
@@ -281,7 +299,7 @@ impl Controller {
             mask: Arc::clone(&live.mask),
             plan: self.decisions.published.clone(),
             generation: self.decisions.generation,
-            term: self.term,
+            term: self.election.term,
             drives: self.drives(),
             driver: self.driver(),
             state: Arc::clone(&self.current.state),
@@ -431,5 +449,92 @@ impl Controller {
             }
             Err(denial) => self.refuse(&asker, denial, now),
         }
+    }
+
+    /// Loads the stored state and starts a term after winning an election.
+    fn take_over(&mut self, Takeover { who, term, loaded }: Takeover, now: Now) {
+        let bare = loaded.committed.is_none();
+        let gone = self.stand(*loaded, now);
+        if bare {
+            // An empty store knows nothing of what edges were told: the next cycle writes all of it, and what people asked for.
+            self.decisions.published = None;
+        }
+        self.take_term(&who, term, &gone, now);
+        self.senses.anew = true;
+        // What moved last settles anew: nobody saw it meanwhile. A safety move is not held back.
+        let all = vec![Some(now.mono); self.current.state.moved.len()];
+        let state = std::sync::Arc::make_mut(&mut self.current.state);
+        (state.moved, state.forced) = (all.clone(), all);
+        self.schedule.mark();
+    }
+
+    /// How the store looks to one that follows; whoever drives knows it by its writes and beats.
+    fn looked(&mut self, store: StoreState) {
+        if !self.drives() {
+            self.store = store;
+        }
+    }
+
+    /// Another server wrote. Whoever drives knows its own writes, and is told by the store where somebody else's came first.
+    fn followed(&mut self, loaded: Loaded, now: Now) {
+        let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
+        if self.current.live.is_none() || self.drives() || older {
+            return;
+        }
+        self.stand(loaded, now);
+        self.schedule.mark();
+    }
+
+    /// The answer to a beat. A driver that has nothing to write learns from it how its store does.
+    fn beaten(&mut self, number: u64, answer: &Stored, now: Now) {
+        if !self.election.beaten(number, answer) {
+            return;
+        }
+        match answer {
+            Stored::Lost => self.step_down(None, now),
+            // A write under way, or in doubt, says more.
+            _ if self.pending.is_some() => {}
+            Stored::Unavailable { words } => self.store = StoreState::Unavailable { words: words.clone() },
+            // Beats may come from the reserve of a full store: only a write tells that it has room again.
+            Stored::Done { .. } if matches!(self.store, StoreState::Unavailable { .. }) => {
+                self.store = StoreState::Well;
+            }
+            Stored::Done { .. } | Stored::Full { .. } => {}
+        }
+    }
+
+    /// The journal is this server's from now on.
+    fn take_term(&mut self, who: &str, term: u64, gone: &[u64], now: Now) {
+        self.election.term = term;
+        self.election.observe_term(term);
+        self.out.journal.elsewhere = false;
+        self.out.note(now, who, "", EventKind::TermTaken { term });
+        self.rollouts.take_back_orphan(&mut self.out, now);
+        for id in gone {
+            let alarm = format!("drain #{id} has ended: the fleet no longer has its place");
+            self.out.note(now, "server", "", EventKind::AlarmRaised { alarm });
+        }
+    }
+
+    /// Another server drives: this one follows from now on, and reads anew what stands.
+    pub(crate) fn step_down(&mut self, pending: Option<Pending>, now: Now) {
+        if !self.election.step_down(now) {
+            return;
+        }
+        // What was wrong with its writes is the driver's matter now.
+        self.store = StoreState::Well;
+        let pending = pending.or_else(|| self.pending.take());
+        // Whoever drives now takes it back, and puts that on record.
+        self.rollouts.end_trial(&mut self.out, now);
+        self.rollouts.forget();
+        self.out.journal.abandon();
+        let askers = pending.and_then(|p| p.asked).map(|(asker, _)| asker).into_iter();
+        let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
+        for asker in askers.chain(waiting) {
+            let why = "another server has taken over before this was recorded";
+            asker.deny(Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"), &mut self.out);
+        }
+        self.out.push(Effect::Follow);
+        self.schedule.mark();
     }
 }

@@ -5,7 +5,6 @@
 use crate::controller::Controller;
 use crate::protocol::effect::{Answer, Denial, DenialKind, Effect, Told};
 use crate::protocol::input::{Now, StoreState};
-use crate::reconcile::election::Part;
 use crate::reconcile::rollouts::OnTrial;
 use crate::reconcile::stored::Phase;
 use crate::state::change::{Asker, Change, Turn};
@@ -251,7 +250,7 @@ impl Controller {
             id: self.decisions.decision_id + 1,
             at: input.view.wall,
             generation: self.decisions.generation + u64::from(tries.is_none()),
-            term: self.term,
+            term: self.election.term,
             parent_generation: self.decisions.generation,
             input: input_root,
             input_range: (self.decisions.last_decision_sequence + 1, draft.end.sequence),
@@ -266,7 +265,7 @@ impl Controller {
         draft.decide(&decision);
         let plan = CommittedPlan {
             generation: decision.generation,
-            term: self.term,
+            term: self.election.term,
             fleet: live.fleet.revision,
             decision: decision.id,
             plan: output.state.plan.clone().unwrap_or_default(),
@@ -297,9 +296,9 @@ impl Controller {
     /// Hands the write to the store: every one takes the term along and moves the end.
     pub(crate) fn send(&mut self, mut draft: Draft, bodies: Bodies, mut pending: Pending, now: Now) {
         // One that has its store alone takes its term with its first write; others have taken theirs.
-        let term = (!matches!(self.part, Part::Alone)).then_some(self.term);
+        let term = (!self.election.is_alone()).then_some(self.election.term);
         if term.is_none() {
-            draft.puts.push((keys::TERM.to_owned(), self.term.to_be_bytes().to_vec()));
+            draft.puts.push((keys::TERM.to_owned(), self.election.term.to_be_bytes().to_vec()));
         }
         draft.puts.push((keys::END.to_owned(), keys::encode_end(&draft.end)));
         draft.puts.extend(self.rollouts.config_rows(&mut pending.rows, pending.documents, self.context(), now));

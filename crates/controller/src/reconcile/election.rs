@@ -4,12 +4,13 @@
 //! silence is measured by this process alone, from the moment when it saw the driver's row change last. That two drive at once does no
 //! harm: every write compares the term and the end of the journal, and each change of hands writes both anew.
 
-use crate::controller::Controller;
+use crate::observe::reports::Reports;
 use crate::protocol::effect::{Claim, Denial, DenialKind, Effect, Identity};
 use crate::protocol::input::{Led, Loaded, Now, StoreState, Stored};
-use crate::reconcile::committer::Pending;
+use crate::state::schedule::Schedule;
+use crate::storage::outbox::Outbox;
 use tidegate_domain::{Millis, Mono};
-use tidegate_store::record::{Driver, EventKind};
+use tidegate_store::record::Driver;
 
 /// The driver writes its row so often.
 const BEAT: Millis = Millis(500);
@@ -30,7 +31,7 @@ const QUIET: Millis = Millis(2_000);
 
 /// The part of this server.
 #[derive(Debug, Default)]
-pub(crate) enum Part {
+enum Part {
     /// The only server of its store.
     #[default]
     Alone,
@@ -59,7 +60,7 @@ pub(crate) enum Part {
 
 /// A question to the store under way.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked {
+struct Asked {
     number: u64,
     at: Mono,
 }
@@ -72,7 +73,7 @@ impl Asked {
 
 /// The driver's row as it was seen last.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+struct Seen {
     /// The store's revision that wrote it; 0: there is none. None: it was not looked at yet.
     revision: Option<u64>,
     driver: Option<Driver>,
@@ -95,44 +96,64 @@ impl Seen {
     }
 }
 
-impl Controller {
-    /// One of several servers on one store: it follows until it is its turn to drive.
-    #[must_use]
-    pub fn among(me: Identity) -> Self {
-        let mut follower = Self::default();
-        follower.part = Part::Follows { me, seen: Seen::default(), again: Mono(0), doubts: false };
-        follower.out.journal.abandon();
-        follower
+/// An election that this server has won.
+#[derive(Debug)]
+pub(crate) struct Takeover {
+    /// This server's name.
+    pub(crate) who: String,
+    pub(crate) term: u64,
+    pub(crate) loaded: Box<Loaded>,
+}
+
+/// This server's role and term.
+#[derive(Debug, Default)]
+pub(crate) struct Election {
+    /// Whether this server drives.
+    part: Part,
+    pub(crate) term: u64,
+    /// The highest term that this server has seen, whoever had it: the store may forget it.
+    term_seen: u64,
+    /// Another server has the store: nothing is decided any more.
+    pub(crate) stopped: bool,
+}
+
+impl Election {
+    /// Starts as a follower.
+    pub(crate) fn among(me: Identity) -> Self {
+        Self { part: Part::Follows { me, seen: Seen::default(), again: Mono(0), doubts: false }, ..Self::default() }
     }
 
-    /// Whether this server decides. One that follows serves, senses, and refuses what people ask.
-    #[must_use]
-    pub fn drives(&self) -> bool {
+    /// Whether this is the only server of its store.
+    pub(crate) fn is_alone(&self) -> bool {
+        matches!(self.part, Part::Alone)
+    }
+
+    /// Whether this server is the leader, or the only server.
+    pub(crate) fn drives(&self) -> bool {
         !matches!(self.part, Part::Follows { .. })
     }
 
-    /// Who drives, as far as this server knew at its last cycle; none: nobody, or the only server of its store.
-    #[must_use]
-    pub fn driver(&self) -> Option<Driver> {
+    /// The leader as of the last cycle.
+    pub(crate) fn driver(&self, schedule: &Schedule) -> Option<Driver> {
         match &self.part {
-            Part::Follows { me, seen, .. } => seen.driver(me, self.schedule.cycled).cloned(),
-            Part::Drives { me, yields, .. } => Some(self.row(me, *yields)),
+            Part::Follows { me, seen, .. } => seen.driver(me, schedule.cycled).cloned(),
+            Part::Drives { me, yields, .. } => Some(self.row(me, *yields, schedule)),
             Part::Alone => None,
         }
     }
 
-    fn row(&self, Identity { name, api }: &Identity, yields: bool) -> Driver {
-        Driver { term: self.term, beat: self.schedule.cycles, name: name.clone(), api: api.clone(), yields }
+    fn row(&self, Identity { name, api }: &Identity, yields: bool, schedule: &Schedule) -> Driver {
+        Driver { term: self.term, beat: schedule.cycles, name: name.clone(), api: api.clone(), yields }
     }
 
     /// Where to go instead, for a person who asks one that follows; where nobody drives, why.
-    pub(crate) fn not_here(&self, now: Now) -> Option<Denial> {
+    pub(crate) fn not_here(&self, store: &StoreState, now: Now) -> Option<Denial> {
         let Part::Follows { me, seen, .. } = &self.part else { return None };
         if let Some(Driver { name, api, .. }) = seen.driver(me, now.mono) {
             let (why, lift) = (format!("this server follows; {name} drives"), format!("ask {api}"));
             return Some(Denial { elsewhere: Some(api.clone()), ..Denial::new(DenialKind::Follows, why, lift) });
         }
-        let (why, lift) = match &self.store {
+        let (why, lift) = match store {
             StoreState::Well | StoreState::Full { .. } => {
                 ("no server drives now".to_owned(), "one takes over within seconds: try again")
             }
@@ -148,15 +169,15 @@ impl Controller {
     }
 
     /// Whether half of the fleet's probers have said anything lately.
-    fn hears_probers(&self, now: Now) -> bool {
-        let lately = self.observed.reports.newest.iter().flatten().filter(|r| r.arrived + QUIET >= now.mono);
-        lately.count() * 2 >= self.observed.reports.newest.len()
+    fn hears_probers(reports: &Reports, now: Now) -> bool {
+        let lately = reports.newest.iter().flatten().filter(|r| r.arrived + QUIET >= now.mono);
+        lately.count() * 2 >= reports.newest.len()
     }
 
     /// What the part asks for now: a beat, or to take over. A driver that no longer hears its probers sees no outage: its beats say so,
     /// and one that does hear them takes over. Where nobody does, it goes on.
-    pub(crate) fn play_part(&mut self, now: Now) {
-        let (number, hears) = (self.out.number(), self.hears_probers(now));
+    pub(crate) fn play_part(&mut self, reports: &Reports, schedule: &Schedule, out: &mut Outbox, now: Now) {
+        let (number, hears) = (out.number(), Self::hears_probers(reports, now));
         match &mut self.part {
             Part::Alone => {}
             Part::Follows { me, seen, again, doubts } => {
@@ -173,7 +194,7 @@ impl Controller {
                 }
                 *again = now.mono + READING;
                 let seen = Claim { row: silent.then_some(revision), above: self.term_seen };
-                self.out.push(Effect::Lead { seen, me: me.clone() });
+                out.push(Effect::Lead { seen, me: me.clone() });
             }
             Part::Drives { me, next, asked, listens, yields, unanswered } => {
                 if Asked::waits(*asked, now) || *next > now.mono {
@@ -184,8 +205,8 @@ impl Controller {
                 *yields = !hears && *listens <= now.mono;
                 // This one too may be kept without an answer, and would have whoever waits for a silence begin anew.
                 let (me, yields) = (me.clone(), std::mem::replace(unanswered, true) || *yields);
-                let row = self.row(&me, yields);
-                self.out.push(Effect::Beat { number, row });
+                let row = self.row(&me, yields, schedule);
+                out.push(Effect::Beat { number, row });
             }
         }
     }
@@ -203,7 +224,7 @@ impl Controller {
 
     /// The driver's row was read or has changed. Its revision may be a lower one: a store that was emptied or restored counts anew.
     pub(crate) fn heard_driver(&mut self, revision: u64, driver: Option<Driver>, now: Now) {
-        self.term_seen = self.term_seen.max(driver.as_ref().map_or(0, |driver| driver.term));
+        self.observe_term(driver.as_ref().map_or(0, |driver| driver.term));
         if let Part::Follows { seen, .. } = &mut self.part
             && seen.revision != Some(revision)
         {
@@ -211,112 +232,54 @@ impl Controller {
         }
     }
 
-    /// How the store looks to one that follows; whoever drives knows it by its writes and beats.
-    pub(crate) fn looked(&mut self, store: StoreState) {
-        if !self.drives() {
-            self.store = store;
-        }
-    }
-
-    /// Another server wrote. Whoever drives knows its own writes, and is told by the store where somebody else's came first.
-    pub(crate) fn followed(&mut self, loaded: Loaded, now: Now) {
-        let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
-        if self.current.live.is_none() || self.drives() || older {
-            return;
-        }
-        self.stand(loaded, now);
-        self.schedule.mark();
-    }
-
     /// The answer to a wish to take over.
-    pub(crate) fn led(&mut self, answer: Led, now: Now) {
-        let Part::Follows { me, seen, again, doubts } = &mut self.part else { return };
+    pub(crate) fn led(&mut self, answer: Led, generation: u64, now: Now) -> Option<Takeover> {
+        let Part::Follows { me, seen, again, doubts } = &mut self.part else { return None };
         match answer {
             Led::Taken { term, loaded }
                 if seen.driver.as_ref().is_some_and(|d| d.term > term)
-                    || loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation) =>
+                    || loaded.committed.as_ref().is_some_and(|c| c.generation < generation) =>
             {
                 // It stood still between the taking and now: another drives by now, and has told more.
                 *again = now.mono + BEAT;
             }
             Led::Taken { term, loaded } => {
-                let (me, bare) = (std::mem::take(me), loaded.committed.is_none());
+                let me = std::mem::take(me);
                 let (who, listens) = (me.name.clone(), now.mono + QUIET);
                 // Whoever drives serves no trial that another one led: it is taken back below.
                 self.part = Part::Drives { me, next: now.mono, asked: None, listens, yields: false, unanswered: false };
-                let gone = self.stand(*loaded, now);
-                if bare {
-                    // An empty store knows nothing of what edges were told: the next cycle writes all of it, and what people asked for.
-                    self.decisions.published = None;
-                }
-                self.take_term(&who, term, &gone, now);
-                self.senses.anew = true;
-                // What moved last settles anew: nobody saw it meanwhile. A safety move is not held back.
-                let all = vec![Some(now.mono); self.current.state.moved.len()];
-                let state = std::sync::Arc::make_mut(&mut self.current.state);
-                (state.moved, state.forced) = (all.clone(), all);
-                self.schedule.mark();
+                return Some(Takeover { who, term, loaded });
             }
             // Somebody else's beat, or a change of hands, came first: the row will be seen.
             Led::Refused => *again = now.mono + BEAT,
             Led::Unavailable { .. } => (*again, *doubts) = (now.mono + BEAT, true),
         }
+        None
     }
 
-    /// The answer to a beat. A driver that has nothing to write learns from it how its store does.
-    pub(crate) fn beaten(&mut self, number: u64, answer: &Stored, now: Now) {
-        let Part::Drives { asked, next, unanswered, .. } = &mut self.part else { return };
+    /// Takes the store's answer to a heartbeat. Returns false if this server is not the leader, and the answer is stale.
+    pub(crate) fn beaten(&mut self, number: u64, answer: &Stored) -> bool {
+        let Part::Drives { asked, next, unanswered, .. } = &mut self.part else { return false };
         *unanswered &= matches!(answer, Stored::Unavailable { .. });
         if let Some(beat) = asked.take_if(|a| a.number == number)
             && matches!(answer, Stored::Unavailable { .. })
         {
             *next = (beat.at + OVERDUE).max(*next);
         }
-        match answer {
-            Stored::Lost => self.step_down(None, now),
-            // A write under way, or in doubt, says more.
-            _ if self.pending.is_some() => {}
-            Stored::Unavailable { words } => self.store = StoreState::Unavailable { words: words.clone() },
-            // Beats may come from the reserve of a full store: only a write tells that it has room again.
-            Stored::Done { .. } if matches!(self.store, StoreState::Unavailable { .. }) => {
-                self.store = StoreState::Well;
-            }
-            Stored::Done { .. } | Stored::Full { .. } => {}
-        }
+        true
     }
 
-    /// The journal is this server's from now on.
-    pub(crate) fn take_term(&mut self, who: &str, term: u64, gone: &[u64], now: Now) {
-        (self.term, self.term_seen) = (term, self.term_seen.max(term));
-        self.out.journal.elsewhere = false;
-        self.out.note(now, who, "", EventKind::TermTaken { term });
-        self.rollouts.take_back_orphan(&mut self.out, now);
-        for id in gone {
-            let alarm = format!("drain #{id} has ended: the fleet no longer has its place");
-            self.out.note(now, "server", "", EventKind::AlarmRaised { alarm });
-        }
-    }
-
-    /// Another server drives: this one follows from now on, and reads anew what stands.
-    pub(crate) fn step_down(&mut self, pending: Option<Pending>, now: Now) {
-        let Part::Drives { me, .. } = &mut self.part else { return };
+    /// Becomes a follower. Returns false if this server was not the leader.
+    pub(crate) fn step_down(&mut self, now: Now) -> bool {
+        let Part::Drives { me, .. } = &mut self.part else { return false };
         let me = std::mem::take(me);
         let seen = Seen { revision: None, driver: None, at: now.mono };
         self.part = Part::Follows { me, seen, again: now.mono, doubts: false };
-        // What was wrong with its writes is the driver's matter now.
-        self.store = StoreState::Well;
-        let pending = pending.or_else(|| self.pending.take());
-        // Whoever drives now takes it back, and puts that on record.
-        self.rollouts.end_trial(&mut self.out, now);
-        self.rollouts.forget();
-        self.out.journal.abandon();
-        let askers = pending.and_then(|p| p.asked).map(|(asker, _)| asker).into_iter();
-        let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
-        for asker in askers.chain(waiting) {
-            let why = "another server has taken over before this was recorded";
-            asker.deny(Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"), &mut self.out);
-        }
-        self.out.push(Effect::Follow);
-        self.schedule.mark();
+        true
+    }
+
+    /// Records a term that some server has held.
+    pub(crate) fn observe_term(&mut self, term: u64) {
+        self.term_seen = self.term_seen.max(term);
     }
 }

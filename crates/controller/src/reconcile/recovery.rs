@@ -18,7 +18,7 @@ impl Controller {
     pub(crate) fn stand(&mut self, loaded: Loaded, now: Now) -> Vec<u64> {
         let Loaded { end_revision, end, committed, fleet_then, decision_sequence, decision, rollout, trial, .. } =
             loaded;
-        self.term_seen = self.term_seen.max(loaded.term);
+        self.election.observe_term(loaded.term);
         self.end_revision = end_revision;
         self.out.journal.end = end;
         // A trial has a decision too, and no plan that stands.

@@ -7,7 +7,6 @@ use crate::controller::Controller;
 use crate::protocol::effect::{Denial, DenialKind, Effect};
 use crate::protocol::input::{Head, Now, StoreState, Stored};
 use crate::reconcile::committer::{HOLD, HOLD_SAFETY, Pending};
-use crate::reconcile::election::Part;
 use tidegate_domain::{Millis, Mono};
 
 /// A write without an answer for so long is in doubt: a disk that hangs must not stop the senses.
@@ -142,11 +141,11 @@ impl Controller {
 
     /// Another server has written: this one follows it, or, where it had the store alone, stops for good.
     fn lost(&mut self, pending: Pending, now: Now) {
-        if !matches!(self.part, Part::Alone) {
+        if !self.election.is_alone() {
             return self.step_down(Some(pending), now);
         }
         let why = "another server has written to this store: this one has lost its term and stops deciding";
-        self.stopped = true;
+        self.election.stopped = true;
         let askers = pending.asked.map(|(asker, _)| asker).into_iter();
         let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
         for asker in askers.chain(waiting) {
