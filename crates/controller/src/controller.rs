@@ -4,13 +4,15 @@ use crate::observe::economy::Economy;
 use crate::observe::observations::Observations;
 use crate::protocol::effect::{Denial, DenialKind, Effect, Identity};
 use crate::protocol::input::{Ask, Input, LoadIn, Loaded, Now, StoreState, Stored};
-use crate::reconcile::committer::{Hold, Pending};
+use crate::reconcile::committer::{Committer, NextStep, WriteResult};
+use crate::reconcile::cycle::{Urgency, standing};
 use crate::reconcile::election::{Election, Takeover};
 use crate::reconcile::findings::Senses;
 use crate::reconcile::reload::{self, Reload};
 use crate::reconcile::rollouts::Rollouts;
+use crate::reconcile::transaction::{self, Bodies, EncodeFailure, Outcome, Pending, Transaction, summary};
 use crate::reconcile::{overrides, requests};
-use crate::state::change::{Asked, Asker, Change, Waiting};
+use crate::state::change::{Asked, Asker, Change, Turn, Waiting};
 use crate::state::context::Context;
 use crate::state::current::{Current, Live};
 use crate::state::decisions::Decisions;
@@ -20,7 +22,7 @@ use crate::state::stages::Word;
 use crate::storage::outbox::Outbox;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use tidegate_domain::{CycleOutput, Fleet, Millis, Mono};
+use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Millis, Mono};
 use tidegate_planner::weigh::Scene;
 use tidegate_store::record::{Driver, EventKind};
 
@@ -30,21 +32,17 @@ const ASKS_MAX: usize = 64;
 /// The one owner of what was decided.
 #[derive(Debug, Default)]
 pub struct Controller {
-    pub(crate) pending: Option<Pending>,
     pub(crate) asks: VecDeque<Waiting>,
-    pub(crate) end_revision: u64,
     /// Configurations that were sent, and the one that an edge tries.
     pub(crate) rollouts: Rollouts,
     pub(crate) senses: Senses,
-    pub(crate) store: StoreState,
-    pub(crate) hold: Hold,
-    pub(crate) held: u64,
     pub(crate) out: Outbox,
     pub(crate) schedule: Schedule,
     pub(crate) current: Current,
     pub(crate) decisions: Decisions,
     pub(crate) observed: Observations,
     pub(crate) election: Election,
+    pub(crate) committer: Committer,
 }
 
 impl Controller {
@@ -98,8 +96,14 @@ impl Controller {
             Input::Found { about, finding, evidence } => {
                 self.out.note(now, "server", "", EventKind::FindingChanged { about, finding, stands: true, evidence });
             }
-            Input::Stored { number, answer } => self.stored(number, answer, now),
-            Input::Head { number, head } => self.head(number, &head, now),
+            Input::Stored { number, answer } => {
+                let result = self.committer.stored(number, answer, &mut self.asks, &mut self.out, now);
+                self.finish_write(result, now);
+            }
+            Input::Head { number, head } => {
+                let result = self.committer.head(number, &head, &mut self.out, now);
+                self.finish_write(result, now);
+            }
             Input::Nacked { node, resource_type, generation, words } => {
                 self.nacked(node, resource_type, generation, words, now);
             }
@@ -152,7 +156,7 @@ impl Controller {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         self.current.live.as_ref().filter(|_| !self.election.stopped)?;
-        let next = match &self.pending {
+        let next = match &self.committer.pending {
             Some(pending) => pending.again_at(self.schedule.beat()),
             // A question waits: the next step is due as soon as this one has ended.
             None if !self.asks.is_empty() => self.schedule.cycled,
@@ -195,7 +199,8 @@ impl Controller {
             return;
         }
         let first = self.current.live.as_ref().filter(|_| self.current.state.plan.is_none() && self.asks.is_empty());
-        if self.pending.is_none() && first.is_some_and(|live| self.observed.clusters.are_awaited(&live.fleet, now.mono))
+        if self.committer.pending.is_none()
+            && first.is_some_and(|live| self.observed.clusters.are_awaited(&live.fleet, now.mono))
         {
             if self.schedule.due(now) {
                 let view = self.context().view(&self.current.intents, now);
@@ -207,11 +212,15 @@ impl Controller {
         if let Some((word, how)) = self.rollouts.watch_trial(self.current.fleet(), now) {
             self.said(word, &how, now);
         }
-        if self.pending.is_some() {
-            return self.wait_for_store(now);
+        if self.committer.pending.is_some() {
+            let due = self.schedule.due(now);
+            if self.committer.wait_for_store(due, &mut self.asks, &mut self.out, now) == NextStep::Observe {
+                self.sense(now);
+            }
+            return;
         }
         self.current.announce(&mut self.out, now);
-        let waits = self.hold.ordinary(now) || self.rollouts.trial.is_some();
+        let waits = self.committer.hold.ordinary(now) || self.rollouts.trial.is_some();
         let expiry = if waits { None } else { overrides::expiry(&self.current, now) };
         if expiry.is_some() || self.schedule.due(now) {
             // What is due goes first: no safety move waits behind what people ask.
@@ -220,7 +229,7 @@ impl Controller {
             self.flush(now);
         }
         // One question a step, because each plans anew; the next step comes at once.
-        if self.pending.is_none()
+        if self.committer.pending.is_none()
             && !self.give_to_all(now)
             && let Some(waiting) = self.asks.pop_front()
         {
@@ -230,7 +239,7 @@ impl Controller {
 
     /// Queues a request, or rejects it at once.
     fn enqueue(&mut self, asker: Asker, ask: Ask, now: Now) {
-        if let Some(denial) = self.election.not_here(&self.store, now) {
+        if let Some(denial) = self.election.not_here(&self.committer.store, now) {
             return asker.deny(denial, &mut self.out);
         }
         match self.no_ear() {
@@ -248,7 +257,7 @@ impl Controller {
             Some(Denial::new(DenialKind::Unavailable, why, "ask the other server"))
         } else if self.current.live.is_none() {
             Some(Denial::new(DenialKind::NotReady, "the store is not loaded yet", "try again in a moment"))
-        } else if self.pending.as_ref().is_some_and(Pending::in_doubt) {
+        } else if self.committer.pending.as_ref().is_some_and(Pending::in_doubt) {
             let why = "the store did not answer the last write, and it is not yet known whether it was kept";
             Some(Denial::new(DenialKind::Unavailable, why, away))
         } else if self.asks.len() >= ASKS_MAX {
@@ -320,12 +329,12 @@ impl Controller {
             cycled_at: self.schedule.cycled_at,
             cycles: self.schedule.cycles,
             refused: self.decisions.refused,
-            held: self.held,
+            held: self.committer.held,
             superseded: self.decisions.superseded,
             lost_members: self.observed.members.lost(&live.fleet),
             unused: self.observed.reports.unused.clone(),
             journal_dropped: self.out.journal.dropped,
-            store: self.store.clone(),
+            store: self.committer.store.clone(),
         })
     }
 
@@ -346,7 +355,7 @@ impl Controller {
     /// When the next weighing is due; none: nothing is weighed, or a write is under way that may change what stands.
     fn weighs_at(&self) -> Option<Mono> {
         self.current.live.as_ref()?.fleet.economics.as_ref()?;
-        (self.current.state.plan.is_some() && self.pending.is_none()).then_some(self.observed.economy.next)
+        (self.current.state.plan.is_some() && self.committer.pending.is_none()).then_some(self.observed.economy.next)
     }
 
     /// Ends the notices that are over, and weighs if that is due.
@@ -390,8 +399,9 @@ impl Controller {
     /// Makes a cycle's output the current state.
     pub(crate) fn adopt(&mut self, output: CycleOutput, now: Now) {
         // The first decision that is made with this verdict known: the one that has just been kept, or the next.
-        let decision =
-            self.decisions.decision_id + 1 + u64::from(self.pending.as_ref().is_some_and(|p| p.decision.is_some()));
+        let decision = self.decisions.decision_id
+            + 1
+            + u64::from(self.committer.pending.as_ref().is_some_and(|p| p.decision.is_some()));
         self.schedule.wake = output.wake;
         self.senses.adopt(output, &mut self.current, &self.observed.reports.accusers, decision, &mut self.out, now);
     }
@@ -399,7 +409,7 @@ impl Controller {
     /// Reports an event to the canary, unless its promotion is being written.
     pub(crate) fn said(&mut self, word: Word, how: &str, now: Now) {
         // On its way to all: only the answer to that counts.
-        let given = self.pending.as_ref().is_some_and(|p| p.turn.is_some());
+        let given = self.committer.pending.as_ref().is_some_and(|p| p.turn.is_some());
         if given && word != Word::Declined {
             return;
         }
@@ -445,7 +455,13 @@ impl Controller {
             Ok(Asked::Changes(change, answer)) => self.decide(Change { asked: Some((asker, answer)), ..*change }, now),
             Ok(Asked::Tries(tries, answer)) => {
                 let (passed, change) = *tries;
-                self.try_first(passed, &change, (asker, answer), now);
+                match transaction::try_first(self.context(), self.election.term, &live, passed, &change, &asker, now) {
+                    Ok(mut transaction) => {
+                        transaction.pending.asked = Some((asker, answer));
+                        self.send(transaction, now);
+                    }
+                    Err(denial) => self.refuse(&asker, denial, now),
+                }
             }
             Err(denial) => self.refuse(&asker, denial, now),
         }
@@ -471,7 +487,7 @@ impl Controller {
     /// How the store looks to one that follows; whoever drives knows it by its writes and beats.
     fn looked(&mut self, store: StoreState) {
         if !self.drives() {
-            self.store = store;
+            self.committer.store = store;
         }
     }
 
@@ -492,14 +508,7 @@ impl Controller {
         }
         match answer {
             Stored::Lost => self.step_down(None, now),
-            // A write under way, or in doubt, says more.
-            _ if self.pending.is_some() => {}
-            Stored::Unavailable { words } => self.store = StoreState::Unavailable { words: words.clone() },
-            // Beats may come from the reserve of a full store: only a write tells that it has room again.
-            Stored::Done { .. } if matches!(self.store, StoreState::Unavailable { .. }) => {
-                self.store = StoreState::Well;
-            }
-            Stored::Done { .. } | Stored::Full { .. } => {}
+            Stored::Done { .. } | Stored::Full { .. } | Stored::Unavailable { .. } => self.committer.beaten(answer),
         }
     }
 
@@ -522,8 +531,8 @@ impl Controller {
             return;
         }
         // What was wrong with its writes is the driver's matter now.
-        self.store = StoreState::Well;
-        let pending = pending.or_else(|| self.pending.take());
+        self.committer.store = StoreState::Well;
+        let pending = pending.or_else(|| self.committer.pending.take());
         // Whoever drives now takes it back, and puts that on record.
         self.rollouts.end_trial(&mut self.out, now);
         self.rollouts.forget();
@@ -536,5 +545,156 @@ impl Controller {
         }
         self.out.push(Effect::Follow);
         self.schedule.mark();
+    }
+
+    /// One cycle under the change; writes whatever came of it.
+    fn decide(&mut self, change: Change, now: Now) {
+        let Some(old) = self.current.live.clone() else { return };
+        let (input, live) = self.context().cycle_input(&old, &change, now);
+        self.senses.keep_edges(&input.view, &mut self.observed.reports.accusers, change.turn.is_some(), now.mono);
+        // Made again where it is refused, which is rare: a copy would cost every cycle.
+        let cycle = || tidegate_planner::cycle(&input);
+        self.schedule.unmark(now);
+        let output = match tidegate_planner::authorize(&input, cycle()) {
+            Ok(authorized) => authorized.into_inner(),
+            Err(refusal) => return self.not_authorised(change, &input, cycle(), refusal.to_string(), now),
+        };
+        let Urgency { moved, urgent, safety } = Urgency::of(&input, &output, &change, &self.decisions);
+        // What nobody asked for and is not urgent waits for the seconds of a trial: it would end it.
+        let can_wait = !urgent && change.intents.is_none() && self.rollouts.trial.is_some();
+        if moved && change.asked.is_none() && (can_wait || self.committer.hold.holds(safety, now)) {
+            // Or the store has just refused such a write: verdicts go on, the weights wait. Counted when it is refused.
+            return self.adopt(standing(&input, output), now);
+        }
+        if !moved && change.intents.is_none() {
+            self.adopt(output, now);
+            return self.flush(now);
+        }
+        self.write(change, Outcome { live, input, output, moved, safety, tries: None }, now);
+    }
+
+    /// The linter found a fault: a request is refused whole, else the standing plan goes on, with an alarm.
+    fn not_authorised(&mut self, change: Change, input: &CycleInput, output: CycleOutput, fault: String, now: Now) {
+        self.decisions.refused += 1;
+        if let Some((asker, _)) = change.asked {
+            self.schedule.mark();
+            let lift =
+                "nothing was changed; ask for less at a time, and report this: the planner and its checker disagree";
+            return self.refuse(&asker, Denial::new(DenialKind::Checker, fault, lift), now);
+        }
+        let mut still = standing(input, output);
+        still.report.alarms.push(Alarm::PlanRefused { fault });
+        still.report.alarms.sort();
+        self.adopt(still, now);
+        self.flush(now);
+    }
+
+    /// Judges without moving: a write is under way and nothing can be kept.
+    fn sense(&mut self, now: Now) {
+        let Some(live) = self.current.live.clone() else { return };
+        let (input, _) = self.context().cycle_input(&live, &Change::default(), now);
+        self.senses.keep_edges(&input.view, &mut self.observed.reports.accusers, false, now.mono);
+        let output = tidegate_planner::cycle(&input);
+        self.schedule.unmark(now);
+        self.adopt(standing(&input, output), now);
+    }
+
+    fn write(&mut self, change: Change, outcome: Outcome, now: Now) {
+        let by_trial = change.asked.as_ref().is_some_and(|(asker, _)| asker.ticket.is_none());
+        if outcome.moved && !by_trial && self.rollouts.trial.is_some() {
+            // Before its record: to be served as all others are needs none, and the row then goes with this write.
+            let why = summary(&outcome.live, outcome.input.state.plan.as_ref(), &outcome.output);
+            self.said(Word::Overtaken, &why, now);
+        }
+        match transaction::prepare(self.context(), self.election.term, change, outcome, now) {
+            Ok(transaction) => self.send(transaction, now),
+            Err(failure) => {
+                let EncodeFailure { error, asked, outcome: Outcome { input, output, .. } } = *failure;
+                self.committer.hold_all(now);
+                let (change, fault) =
+                    (Change { asked, ..Change::default() }, format!("it cannot be recorded: {error}"));
+                self.not_authorised(change, &input, output, fault, now);
+            }
+        }
+    }
+
+    /// Writes waiting events when nothing else is to be written.
+    fn flush(&mut self, now: Now) {
+        if self.out.journal.is_empty() || self.committer.pending.is_some() || self.committer.hold.ordinary(now) {
+            return;
+        }
+        let draft = self.out.journal.draft(now, Vec::new());
+        self.send(Transaction { draft, bodies: Bodies::default(), pending: Pending::of_events() }, now);
+    }
+
+    /// Adds the unsaved rollout rows to a transaction and sends it to the store.
+    fn send(&mut self, mut transaction: Transaction, now: Now) {
+        let Pending { rows, documents, .. } = &mut transaction.pending;
+        let rows = self.rollouts.config_rows(rows, *documents, self.context(), now);
+        self.committer.send(transaction, rows, &self.election, &mut self.out, now);
+    }
+
+    /// Acts on the outcome of a write.
+    fn finish_write(&mut self, result: Option<WriteResult>, now: Now) {
+        let Some(result) = result else { return };
+        match result {
+            WriteResult::Committed(pending) => self.kept(pending, now),
+            WriteResult::Conflict(pending) => self.lost(pending, now),
+            WriteResult::Rejected(Some((asker, denial))) => self.refuse(&asker, denial, now),
+            WriteResult::Rejected(None) | WriteResult::Unknown => {}
+        }
+        self.schedule.mark();
+    }
+
+    /// The write is durable: now it is true.
+    fn kept(&mut self, pending: Pending, now: Now) {
+        self.out.journal.kept(pending.end);
+        self.current.documents_stored |= pending.documents;
+        self.rollouts.kept(&pending.rows);
+        self.out.extend(pending.told.into_iter().map(Effect::Tell));
+        let newer = pending.sensed && pending.turn.is_none();
+        if let Some(Turn { live: new, documents }) = pending.turn {
+            self.current.documents = documents;
+            self.turn(&new);
+            // What is published next is for all, the edge on trial included.
+            self.rollouts.trial = None;
+            self.rollouts.ended.0 += 1;
+        }
+        if let Some(intents) = pending.intents {
+            (self.current.intents, self.current.intents_stored) = (intents, true);
+        }
+        if let (Some(trial), Some(decision)) = (pending.trial, &pending.decision) {
+            let (sequence, fleet) = (pending.end.sequence, self.current.fleet());
+            (self.decisions.decision_id, self.decisions.last_decision_sequence) = (decision.id, sequence);
+            self.rollouts.begin_trial(*trial, (decision, sequence), fleet, &self.observed.window, &mut self.out, now);
+        }
+        if let Some(output) = pending.output {
+            let plan = output.state.plan.clone();
+            let (state, wake) = (&self.current.state, self.schedule.wake);
+            self.adopt(if newer { self.senses.under_newer_senses(output, state, wake) } else { output }, now);
+            if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
+                Arc::make_mut(&mut self.observed.loads).set(&live.fleet, &plan);
+                let (fleet, written) = (Arc::clone(&live.fleet), (pending.end.sequence, pending.cycled));
+                self.decisions.committed(&decision, fleet, Arc::new(plan), written, &mut self.out, now);
+            }
+        }
+        if let Some((asker, answer)) = pending.asked {
+            asker.grant(answer, &mut self.out);
+        }
+    }
+
+    /// Another server has written: this one follows it, or, where it had the store alone, stops for good.
+    fn lost(&mut self, pending: Pending, now: Now) {
+        if !self.election.is_alone() {
+            return self.step_down(Some(pending), now);
+        }
+        let why = "another server has written to this store: this one has lost its term and stops deciding";
+        self.election.stopped = true;
+        let askers = pending.asked.map(|(asker, _)| asker).into_iter();
+        let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
+        for asker in askers.chain(waiting) {
+            asker.deny(Denial::new(DenialKind::Unavailable, why, "ask the other server"), &mut self.out);
+        }
+        self.out.push(Effect::Stop { why: why.to_owned() });
     }
 }

@@ -2,6 +2,7 @@
 //! them in order.
 
 pub(crate) mod committer;
+pub(crate) mod cycle;
 pub(crate) mod election;
 pub(crate) mod findings;
 pub(crate) mod overrides;
@@ -9,4 +10,4 @@ pub(crate) mod recovery;
 pub(crate) mod reload;
 pub(crate) mod requests;
 pub(crate) mod rollouts;
-pub(crate) mod stored;
+pub(crate) mod transaction;

@@ -19,7 +19,7 @@ impl Controller {
         let Loaded { end_revision, end, committed, fleet_then, decision_sequence, decision, rollout, trial, .. } =
             loaded;
         self.election.observe_term(loaded.term);
-        self.end_revision = end_revision;
+        self.committer.end_revision = end_revision;
         self.out.journal.end = end;
         // A trial has a decision too, and no plan that stands.
         let (tried, sequence) = rollout.as_ref().map_or((0, 0), |r| (r.decision, r.sequence));

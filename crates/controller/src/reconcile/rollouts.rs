@@ -3,21 +3,19 @@
 //! Owns the trial that is under way, and the rows of all that were sent. Refuses to keep anything waiting that is due: whatever
 //! else changes what edges are told ends the trial. Taking it back needs no store.
 
-use crate::controller::Controller;
 use crate::observe::canary::{self, Aftermath};
 use crate::observe::window::Window;
 use crate::protocol::effect::{Answer, Denial, DenialKind, Effect, Trial};
 use crate::protocol::input::{LoadIn, Now, Tried};
-use crate::reconcile::committer::{Bodies, Outcome, Pending};
-use crate::state::change::{Asked, Asker, Change, Passed};
+use crate::state::change::{Asked, Asker, Passed};
 use crate::state::context::Context;
 use crate::state::stages::{self, Word};
-use crate::storage::journal::{clip, event, told_decision};
+use crate::storage::journal::{clip, told_decision};
 use crate::storage::outbox::Outbox;
 use crate::storage::{keys, persist};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tidegate_domain::RolloutStage::{Back, Taken, Trying, Watched};
+use tidegate_domain::RolloutStage::{Back, Taken, Watched};
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Revision, Subject};
 use tidegate_planner::trial::{Fare, breaks, worse};
 use tidegate_store::record::{CommittedPlan, Decision, EventKind, Rollout, encode_rollout};
@@ -76,6 +74,19 @@ impl OnTrial {
         let mut classes = self.classes.iter();
         let one = || classes.find_map(|(class, (before, since))| Some(format!("{class}: {}", breaks(before, since)?)));
         worse(&self.before, &self.since, after).or_else(one)
+    }
+
+    pub(crate) fn new(passed: Passed, plan: Arc<Plan>, now: Now) -> Self {
+        Self {
+            passed,
+            plan,
+            sent: now.mono,
+            taken: None,
+            before: Fare::default(),
+            since: Fare::default(),
+            classes: BTreeMap::new(),
+            passes: false,
+        }
     }
 }
 
@@ -302,52 +313,5 @@ impl Rollouts {
             why: "it stood when this history began".to_owned(),
             ended: Some(now.wall),
         })
-    }
-}
-
-impl Controller {
-    /// Plans under a configuration that passed, records the plan, and lets one edge have it.
-    pub(crate) fn try_first(&mut self, passed: Passed, change: &Change, asked: (Asker, Answer), now: Now) {
-        let Some(old) = self.current.live.clone() else { return };
-        let (input, live) = self.context().cycle_input(&old, change, now);
-        let output = match tidegate_planner::authorize(&input, tidegate_planner::cycle(&input)) {
-            Ok(authorized) => authorized.into_inner(),
-            Err(refusal) => {
-                let lift = "nothing was changed; report this: the planner and its checker disagree";
-                return self.refuse(&asked.0, Denial::new(DenialKind::Checker, refusal.to_string(), lift), now);
-            }
-        };
-        let Rollout { id, to, edge, .. } = passed.row.clone();
-        let kind = EventKind::RolloutMoved { id, to, edge: edge.clone(), stage: Trying, words: String::new() };
-        let mut draft = self.out.journal.draft(now, vec![event(&asked.0.by, &asked.0.reason, kind)]);
-        let mut bodies = Bodies::default();
-        let outcome = Outcome { live, input, output, moved: true, safety: false, tries: Some(edge) };
-        let documents = bodies.keep(&keys::encode_documents(&passed.turn.documents));
-        let (decision, root) = match documents.and_then(|_| self.draft_decision(&outcome, &mut draft, &mut bodies)) {
-            Ok(made) => made,
-            Err(error) => {
-                let lift = "nothing was changed; split the fleet, or shorten its files";
-                let why = format!("it cannot be recorded: {error}");
-                return self.refuse(&asked.0, Denial::new(DenialKind::BadRequest, why, lift), now);
-            }
-        };
-        // The decision ends the draft.
-        let (id, sequence) = (decision.id, draft.end.sequence);
-        let row = Rollout { decision: id, sequence, plan: Some(root), stage: Trying, ended: None, ..passed.row };
-        let plan = Arc::new(outcome.output.state.plan.unwrap_or_default());
-        let trial = OnTrial {
-            passed: Passed { row: row.clone(), ..passed },
-            plan,
-            sent: now.mono,
-            taken: None,
-            before: Fare::default(),
-            since: Fare::default(),
-            classes: BTreeMap::new(),
-            passes: false,
-        };
-        let mut pending = Pending::of_events(self.out.number());
-        (pending.trial, pending.rows) = (Some(Box::new(trial)), vec![row]);
-        (pending.decision, pending.asked) = (Some(decision), Some(asked));
-        self.send(draft, bodies, pending, now);
     }
 }

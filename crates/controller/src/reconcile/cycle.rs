@@ -1,0 +1,53 @@
+//! Classifies the result of a planning cycle: whether it changes the plan, and whether that may wait.
+
+use crate::state::change::Change;
+use crate::state::decisions::Decisions;
+use tidegate_domain::{CycleInput, CycleOutput, MoveKind, State};
+
+/// The effect of a cycle on the plan.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Urgency {
+    /// There is a new plan to publish.
+    pub(crate) moved: bool,
+    /// The plan must not wait for a canary.
+    pub(crate) urgent: bool,
+    /// The write may use the reserve of a full store.
+    pub(crate) safety: bool,
+}
+
+impl Urgency {
+    pub(crate) fn of(input: &CycleInput, output: &CycleOutput, change: &Change, decisions: &Decisions) -> Self {
+        // A plan that is not published yet, or that the senses alone have changed, is urgent; a wish or its end is not.
+        let unpublished = decisions.published.is_none();
+        let moved = output.state.plan != input.state.plan || change.turn.is_some() || unpublished;
+        let moves = &output.report.moves;
+        let sensed = moves.is_empty() && change.intents.is_none() && !only_scales_down(input, output);
+        let urgent = unpublished || sensed || moves.iter().any(|m| m.kind == MoveKind::Safety);
+        let safety = moved && urgent && change.asked.is_none();
+        Self { moved, urgent, safety }
+    }
+}
+
+/// Whether the new plan differs from the old one in nothing but fewer replicas.
+fn only_scales_down(input: &CycleInput, output: &CycleOutput) -> bool {
+    let (Some(old), Some(new)) = (&input.state.plan, &output.state.plan) else { return false };
+    let lower = new.replicas != old.replicas && new.replicas.iter().all(|r| old.replicas_of(r.pool) >= Some(r.count));
+    lower && (&old.splits, &old.endpoints_out) == (&new.splits, &new.endpoints_out)
+}
+
+/// The output's senses with the weights that stood before.
+pub(crate) fn standing(input: &CycleInput, output: CycleOutput) -> CycleOutput {
+    let CycleOutput { state, verdicts, mut report, wake } = output;
+    let before = &input.state;
+    let state = State {
+        plan: before.plan.clone(),
+        ramps: before.ramps.clone(),
+        moved: before.moved.clone(),
+        forced: before.forced.clone(),
+        returning: before.returning.clone(),
+        displaced: before.displaced.clone(),
+        ..state
+    };
+    report.moves.clear();
+    CycleOutput { state, verdicts, report, wake }
+}
