@@ -11,7 +11,7 @@ use crate::reconcile::findings::Senses;
 use crate::reconcile::reload::{self, Reload};
 use crate::reconcile::rollouts::Rollouts;
 use crate::reconcile::transaction::{self, Bodies, EncodeFailure, Outcome, Pending, Transaction, summary};
-use crate::reconcile::{overrides, requests};
+use crate::reconcile::{overrides, recovery, requests};
 use crate::state::change::{Asked, Asker, Change, Turn, Waiting};
 use crate::state::context::Context;
 use crate::state::current::{Current, Live};
@@ -32,17 +32,17 @@ const ASKS_MAX: usize = 64;
 /// The one owner of what was decided.
 #[derive(Debug, Default)]
 pub struct Controller {
-    pub(crate) asks: VecDeque<Waiting>,
+    current: Current,
+    decisions: Decisions,
+    observed: Observations,
+    schedule: Schedule,
+    election: Election,
+    committer: Committer,
     /// Configurations that were sent, and the one that an edge tries.
-    pub(crate) rollouts: Rollouts,
-    pub(crate) senses: Senses,
-    pub(crate) out: Outbox,
-    pub(crate) schedule: Schedule,
-    pub(crate) current: Current,
-    pub(crate) decisions: Decisions,
-    pub(crate) observed: Observations,
-    pub(crate) election: Election,
-    pub(crate) committer: Committer,
+    rollouts: Rollouts,
+    senses: Senses,
+    asks: VecDeque<Waiting>,
+    out: Outbox,
 }
 
 impl Controller {
@@ -166,15 +166,69 @@ impl Controller {
         [Some(next), self.election.part_due(), weighs].into_iter().flatten().min()
     }
 
-    /// Journals a rejected xDS resource, and rolls back the canary if its edge rejected it.
-    fn nacked(&mut self, node: String, resource_type: String, generation: u64, words: String, now: Now) {
-        let version = format!("generation {generation}");
-        let tries = self.rollouts.on_trial(&node);
-        let decision = tries.or_else(|| self.decisions.of_generation(generation));
-        let said = format!("{resource_type}: {words}");
-        self.out.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
-        if tries.is_some() {
-            self.said(Word::Refused, &said, now);
+    /// The picture for readers; none before the store is loaded.
+    #[must_use]
+    pub fn model(&self) -> Option<Model> {
+        let live = self.current.live.as_ref()?;
+        Some(Model {
+            fleet: Arc::clone(&live.fleet),
+            mask: Arc::clone(&live.mask),
+            plan: self.decisions.published.clone(),
+            generation: self.decisions.generation,
+            term: self.election.term,
+            drives: self.drives(),
+            driver: self.driver(),
+            state: Arc::clone(&self.current.state),
+            verdicts: Arc::clone(&self.senses.verdicts),
+            report: Arc::clone(&self.senses.report),
+            reports: Arc::new(self.observed.reports.newest.clone()),
+            at_edges: Arc::clone(&self.senses.at_edges),
+            pods: Arc::clone(&self.senses.pods),
+            economy: Arc::clone(&self.observed.economy),
+            loads: Arc::clone(&self.observed.loads),
+            intents: Arc::new(self.current.intents.clone()),
+            decision: self.decisions.last_decision.clone(),
+            rollout: self.rollouts.newest.clone(),
+            rollouts: self.rollouts.ended,
+            alarms: self.senses.alarms.clone(),
+            gaps: Arc::clone(&live.gaps),
+            cycled: self.schedule.cycled,
+            cycled_at: self.schedule.cycled_at,
+            cycles: self.schedule.cycles,
+            refused: self.decisions.refused,
+            held: self.committer.held,
+            superseded: self.decisions.superseded,
+            lost_members: self.observed.members.lost(&live.fleet),
+            unused: self.observed.reports.unused.clone(),
+            journal_dropped: self.out.journal.dropped,
+            store: self.committer.store.clone(),
+        })
+    }
+
+    /// The market and the books, without the cost of a whole [`crate::Model`].
+    #[must_use]
+    pub fn economy(&self) -> &Economy {
+        &self.observed.economy
+    }
+
+    /// Whether this server decides. One that follows serves, senses, and refuses what people ask.
+    #[must_use]
+    pub fn drives(&self) -> bool {
+        self.election.drives()
+    }
+
+    /// Who drives, as far as this server knew at its last cycle; none: nobody, or the only server of its store.
+    #[must_use]
+    pub fn driver(&self) -> Option<Driver> {
+        self.election.driver(&self.schedule)
+    }
+
+    fn context(&self) -> Context<'_> {
+        Context {
+            current: &self.current,
+            decisions: &self.decisions,
+            observed: &self.observed,
+            journal: &self.out.journal,
         }
     }
 
@@ -188,6 +242,49 @@ impl Controller {
                 self.observed.window.take(&live.fleet, &self.observed.names, load, at);
             }
         }
+    }
+
+    /// Journals a rejected xDS resource, and rolls back the canary if its edge rejected it.
+    fn nacked(&mut self, node: String, resource_type: String, generation: u64, words: String, now: Now) {
+        let version = format!("generation {generation}");
+        let tries = self.rollouts.on_trial(&node);
+        let decision = tries.or_else(|| self.decisions.of_generation(generation));
+        let said = format!("{resource_type}: {words}");
+        self.out.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
+        if tries.is_some() {
+            self.said(Word::Refused, &said, now);
+        }
+    }
+
+    fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
+        let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
+        let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
+        self.out.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
+    }
+
+    /// When the next weighing is due; none: nothing is weighed, or a write is under way that may change what stands.
+    fn weighs_at(&self) -> Option<Mono> {
+        self.current.live.as_ref()?.fleet.economics.as_ref()?;
+        (self.current.state.plan.is_some() && self.committer.pending.is_none()).then_some(self.observed.economy.next)
+    }
+
+    /// Ends the notices that are over, and weighs if that is due.
+    fn keep_books(&mut self, now: Now) {
+        let Some(live) = self.current.live.clone() else { return };
+        self.schedule.dirty |= self.observed.expire_notices(&live.fleet, now);
+        let due = self.weighs_at().filter(|at| *at <= now.mono);
+        let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
+        let (view, tick) = (self.context().view(&self.current.intents, now), economics.tick);
+        let scene = Scene {
+            fleet: &live.fleet,
+            mask: &live.mask,
+            state: &self.current.state,
+            view: &view,
+            quotes: &[],
+            now: now.mono,
+        };
+        Arc::make_mut(&mut self.observed.economy).tick(scene, due, tick, now);
+        self.schedule.mark();
     }
 
     fn advance(&mut self, now: Now) {
@@ -268,161 +365,6 @@ impl Controller {
         }
     }
 
-    fn load(&mut self, loaded: Loaded, now: Now) {
-        if self.current.live.is_some() {
-            return;
-        }
-        let (term, version) = (loaded.term, loaded.version.clone());
-        let gone = self.stand(loaded, now);
-        self.out.note(now, "server", "", EventKind::Started { version });
-        if self.election.is_alone() {
-            self.take_term("server", term + 1, &gone, now);
-        }
-        self.schedule.mark();
-    }
-
-    /// Whether this server decides. One that follows serves, senses, and refuses what people ask.
-    #[must_use]
-    pub fn drives(&self) -> bool {
-        self.election.drives()
-    }
-
-    /// Who drives, as far as this server knew at its last cycle; none: nobody, or the only server of its store.
-    #[must_use]
-    pub fn driver(&self) -> Option<Driver> {
-        self.election.driver(&self.schedule)
-    }
-
-    /// The market and the books, without the cost of a whole [`crate::Model`].
-    #[must_use]
-    pub fn economy(&self) -> &Economy {
-        &self.observed.economy
-    }
-
-    /// The picture for readers; none before the store is loaded.
-    #[must_use]
-    pub fn model(&self) -> Option<Model> {
-        let live = self.current.live.as_ref()?;
-        Some(Model {
-            fleet: Arc::clone(&live.fleet),
-            mask: Arc::clone(&live.mask),
-            plan: self.decisions.published.clone(),
-            generation: self.decisions.generation,
-            term: self.election.term,
-            drives: self.drives(),
-            driver: self.driver(),
-            state: Arc::clone(&self.current.state),
-            verdicts: Arc::clone(&self.senses.verdicts),
-            report: Arc::clone(&self.senses.report),
-            reports: Arc::new(self.observed.reports.newest.clone()),
-            at_edges: Arc::clone(&self.senses.at_edges),
-            pods: Arc::clone(&self.senses.pods),
-            economy: Arc::clone(&self.observed.economy),
-            loads: Arc::clone(&self.observed.loads),
-            intents: Arc::new(self.current.intents.clone()),
-            decision: self.decisions.last_decision.clone(),
-            rollout: self.rollouts.newest.clone(),
-            rollouts: self.rollouts.ended,
-            alarms: self.senses.alarms.clone(),
-            gaps: Arc::clone(&live.gaps),
-            cycled: self.schedule.cycled,
-            cycled_at: self.schedule.cycled_at,
-            cycles: self.schedule.cycles,
-            refused: self.decisions.refused,
-            held: self.committer.held,
-            superseded: self.decisions.superseded,
-            lost_members: self.observed.members.lost(&live.fleet),
-            unused: self.observed.reports.unused.clone(),
-            journal_dropped: self.out.journal.dropped,
-            store: self.committer.store.clone(),
-        })
-    }
-
-    /// Rejects a request. A canary's promotion has no caller to answer, so the canary is rolled back instead.
-    pub(crate) fn refuse(&mut self, asker: &Asker, denial: Denial, now: Now) {
-        if asker.ticket.is_none() {
-            return self.said(Word::Declined, &denial.describe(), now);
-        }
-        asker.refuse(denial, &mut self.out, now);
-    }
-
-    fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
-        let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
-        let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
-        self.out.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
-    }
-
-    /// When the next weighing is due; none: nothing is weighed, or a write is under way that may change what stands.
-    fn weighs_at(&self) -> Option<Mono> {
-        self.current.live.as_ref()?.fleet.economics.as_ref()?;
-        (self.current.state.plan.is_some() && self.committer.pending.is_none()).then_some(self.observed.economy.next)
-    }
-
-    /// Ends the notices that are over, and weighs if that is due.
-    fn keep_books(&mut self, now: Now) {
-        let Some(live) = self.current.live.clone() else { return };
-        self.schedule.dirty |= self.observed.expire_notices(&live.fleet, now);
-        let due = self.weighs_at().filter(|at| *at <= now.mono);
-        let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
-        let (view, tick) = (self.context().view(&self.current.intents, now), economics.tick);
-        let scene = Scene {
-            fleet: &live.fleet,
-            mask: &live.mask,
-            state: &self.current.state,
-            view: &view,
-            quotes: &[],
-            now: now.mono,
-        };
-        Arc::make_mut(&mut self.observed.economy).tick(scene, due, tick, now);
-        self.schedule.mark();
-    }
-
-    /// Another fleet or mask stands from now on; what was learned under the one before goes along.
-    pub(crate) fn turn(&mut self, new: &Live) {
-        self.out.push(Effect::Targets(Arc::clone(&new.fleet)));
-        let old = self.current.live.replace(new.clone());
-        self.observed.turn(old.as_ref().map(|old| &*old.fleet), &new.fleet);
-        if let Some(old) = old {
-            self.senses.turn(&old.fleet, &new.fleet);
-        }
-    }
-
-    pub(crate) fn context(&self) -> Context<'_> {
-        Context {
-            current: &self.current,
-            decisions: &self.decisions,
-            observed: &self.observed,
-            journal: &self.out.journal,
-        }
-    }
-
-    /// Makes a cycle's output the current state.
-    pub(crate) fn adopt(&mut self, output: CycleOutput, now: Now) {
-        // The first decision that is made with this verdict known: the one that has just been kept, or the next.
-        let decision = self.decisions.decision_id
-            + 1
-            + u64::from(self.committer.pending.as_ref().is_some_and(|p| p.decision.is_some()));
-        self.schedule.wake = output.wake;
-        self.senses.adopt(output, &mut self.current, &self.observed.reports.accusers, decision, &mut self.out, now);
-    }
-
-    /// Reports an event to the canary, unless its promotion is being written.
-    pub(crate) fn said(&mut self, word: Word, how: &str, now: Now) {
-        // On its way to all: only the answer to that counts.
-        let given = self.committer.pending.as_ref().is_some_and(|p| p.turn.is_some());
-        if given && word != Word::Declined {
-            return;
-        }
-        self.rollouts.said(word, how, &mut self.out, now);
-    }
-
-    /// Gives all edges what one has tried for long enough. True: it is on its way.
-    fn give_to_all(&mut self, now: Now) -> bool {
-        let Some(change) = reload::promotion(self.context(), &self.rollouts, now) else { return false };
-        self.decide(change, now);
-        true
-    }
-
     fn begin_ask(&mut self, Waiting { asker, ask }: Waiting, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
         let cx = self.context();
@@ -467,84 +409,29 @@ impl Controller {
         }
     }
 
-    /// Loads the stored state and starts a term after winning an election.
-    fn take_over(&mut self, Takeover { who, term, loaded }: Takeover, now: Now) {
-        let bare = loaded.committed.is_none();
-        let gone = self.stand(*loaded, now);
-        if bare {
-            // An empty store knows nothing of what edges were told: the next cycle writes all of it, and what people asked for.
-            self.decisions.published = None;
+    /// Rejects a request. A canary's promotion has no caller to answer, so the canary is rolled back instead.
+    fn refuse(&mut self, asker: &Asker, denial: Denial, now: Now) {
+        if asker.ticket.is_none() {
+            return self.said(Word::Declined, &denial.describe(), now);
         }
-        self.take_term(&who, term, &gone, now);
-        self.senses.anew = true;
-        // What moved last settles anew: nobody saw it meanwhile. A safety move is not held back.
-        let all = vec![Some(now.mono); self.current.state.moved.len()];
-        let state = std::sync::Arc::make_mut(&mut self.current.state);
-        (state.moved, state.forced) = (all.clone(), all);
-        self.schedule.mark();
+        asker.refuse(denial, &mut self.out, now);
     }
 
-    /// How the store looks to one that follows; whoever drives knows it by its writes and beats.
-    fn looked(&mut self, store: StoreState) {
-        if !self.drives() {
-            self.committer.store = store;
-        }
-    }
-
-    /// Another server wrote. Whoever drives knows its own writes, and is told by the store where somebody else's came first.
-    fn followed(&mut self, loaded: Loaded, now: Now) {
-        let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
-        if self.current.live.is_none() || self.drives() || older {
+    /// Reports an event to the canary, unless its promotion is being written.
+    fn said(&mut self, word: Word, how: &str, now: Now) {
+        // On its way to all: only the answer to that counts.
+        let given = self.committer.pending.as_ref().is_some_and(|p| p.turn.is_some());
+        if given && word != Word::Declined {
             return;
         }
-        self.stand(loaded, now);
-        self.schedule.mark();
+        self.rollouts.said(word, how, &mut self.out, now);
     }
 
-    /// The answer to a beat. A driver that has nothing to write learns from it how its store does.
-    fn beaten(&mut self, number: u64, answer: &Stored, now: Now) {
-        if !self.election.beaten(number, answer) {
-            return;
-        }
-        match answer {
-            Stored::Lost => self.step_down(None, now),
-            Stored::Done { .. } | Stored::Full { .. } | Stored::Unavailable { .. } => self.committer.beaten(answer),
-        }
-    }
-
-    /// The journal is this server's from now on.
-    fn take_term(&mut self, who: &str, term: u64, gone: &[u64], now: Now) {
-        self.election.term = term;
-        self.election.observe_term(term);
-        self.out.journal.elsewhere = false;
-        self.out.note(now, who, "", EventKind::TermTaken { term });
-        self.rollouts.take_back_orphan(&mut self.out, now);
-        for id in gone {
-            let alarm = format!("drain #{id} has ended: the fleet no longer has its place");
-            self.out.note(now, "server", "", EventKind::AlarmRaised { alarm });
-        }
-    }
-
-    /// Another server drives: this one follows from now on, and reads anew what stands.
-    pub(crate) fn step_down(&mut self, pending: Option<Pending>, now: Now) {
-        if !self.election.step_down(now) {
-            return;
-        }
-        // What was wrong with its writes is the driver's matter now.
-        self.committer.store = StoreState::Well;
-        let pending = pending.or_else(|| self.committer.pending.take());
-        // Whoever drives now takes it back, and puts that on record.
-        self.rollouts.end_trial(&mut self.out, now);
-        self.rollouts.forget();
-        self.out.journal.abandon();
-        let askers = pending.and_then(|p| p.asked).map(|(asker, _)| asker).into_iter();
-        let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
-        for asker in askers.chain(waiting) {
-            let why = "another server has taken over before this was recorded";
-            asker.deny(Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"), &mut self.out);
-        }
-        self.out.push(Effect::Follow);
-        self.schedule.mark();
+    /// Gives all edges what one has tried for long enough. True: it is on its way.
+    fn give_to_all(&mut self, now: Now) -> bool {
+        let Some(change) = reload::promotion(self.context(), &self.rollouts, now) else { return false };
+        self.decide(change, now);
+        true
     }
 
     /// One cycle under the change; writes whatever came of it.
@@ -597,6 +484,16 @@ impl Controller {
         let output = tidegate_planner::cycle(&input);
         self.schedule.unmark(now);
         self.adopt(standing(&input, output), now);
+    }
+
+    /// Makes a cycle's output the current state.
+    fn adopt(&mut self, output: CycleOutput, now: Now) {
+        // The first decision that is made with this verdict known: the one that has just been kept, or the next.
+        let decision = self.decisions.decision_id
+            + 1
+            + u64::from(self.committer.pending.as_ref().is_some_and(|p| p.decision.is_some()));
+        self.schedule.wake = output.wake;
+        self.senses.adopt(output, &mut self.current, &self.observed.reports.accusers, decision, &mut self.out, now);
     }
 
     fn write(&mut self, change: Change, outcome: Outcome, now: Now) {
@@ -696,5 +593,153 @@ impl Controller {
             asker.deny(Denial::new(DenialKind::Unavailable, why, "ask the other server"), &mut self.out);
         }
         self.out.push(Effect::Stop { why: why.to_owned() });
+    }
+
+    fn load(&mut self, loaded: Loaded, now: Now) {
+        if self.current.live.is_some() {
+            return;
+        }
+        let (term, version) = (loaded.term, loaded.version.clone());
+        let gone = self.stand(loaded, now);
+        self.out.note(now, "server", "", EventKind::Started { version });
+        if self.election.is_alone() {
+            self.take_term("server", term + 1, &gone, now);
+        }
+        self.schedule.mark();
+    }
+
+    /// Another server wrote. Whoever drives knows its own writes, and is told by the store where somebody else's came first.
+    fn followed(&mut self, loaded: Loaded, now: Now) {
+        let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
+        if self.current.live.is_none() || self.drives() || older {
+            return;
+        }
+        self.stand(loaded, now);
+        self.schedule.mark();
+    }
+
+    /// How the store looks to one that follows; whoever drives knows it by its writes and beats.
+    fn looked(&mut self, store: StoreState) {
+        if !self.drives() {
+            self.committer.store = store;
+        }
+    }
+
+    /// Loads the stored state and starts a term after winning an election.
+    fn take_over(&mut self, Takeover { who, term, loaded }: Takeover, now: Now) {
+        let bare = loaded.committed.is_none();
+        let gone = self.stand(*loaded, now);
+        if bare {
+            // An empty store knows nothing of what edges were told: the next cycle writes all of it, and what people asked for.
+            self.decisions.published = None;
+        }
+        self.take_term(&who, term, &gone, now);
+        self.senses.anew = true;
+        // What moved last settles anew: nobody saw it meanwhile. A safety move is not held back.
+        let all = vec![Some(now.mono); self.current.state.moved.len()];
+        let state = std::sync::Arc::make_mut(&mut self.current.state);
+        (state.moved, state.forced) = (all.clone(), all);
+        self.schedule.mark();
+    }
+
+    /// The journal is this server's from now on.
+    fn take_term(&mut self, who: &str, term: u64, gone: &[u64], now: Now) {
+        self.election.term = term;
+        self.election.observe_term(term);
+        self.out.journal.elsewhere = false;
+        self.out.note(now, who, "", EventKind::TermTaken { term });
+        self.rollouts.take_back_orphan(&mut self.out, now);
+        for id in gone {
+            let alarm = format!("drain #{id} has ended: the fleet no longer has its place");
+            self.out.note(now, "server", "", EventKind::AlarmRaised { alarm });
+        }
+    }
+
+    /// The answer to a beat. A driver that has nothing to write learns from it how its store does.
+    fn beaten(&mut self, number: u64, answer: &Stored, now: Now) {
+        if !self.election.beaten(number, answer) {
+            return;
+        }
+        match answer {
+            Stored::Lost => self.step_down(None, now),
+            Stored::Done { .. } | Stored::Full { .. } | Stored::Unavailable { .. } => self.committer.beaten(answer),
+        }
+    }
+
+    /// Another server drives: this one follows from now on, and reads anew what stands.
+    fn step_down(&mut self, pending: Option<Pending>, now: Now) {
+        if !self.election.step_down(now) {
+            return;
+        }
+        // What was wrong with its writes is the driver's matter now.
+        self.committer.store = StoreState::Well;
+        let pending = pending.or_else(|| self.committer.pending.take());
+        // Whoever drives now takes it back, and puts that on record.
+        self.rollouts.end_trial(&mut self.out, now);
+        self.rollouts.forget();
+        self.out.journal.abandon();
+        let askers = pending.and_then(|p| p.asked).map(|(asker, _)| asker).into_iter();
+        let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
+        for asker in askers.chain(waiting) {
+            let why = "another server has taken over before this was recorded";
+            asker.deny(Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"), &mut self.out);
+        }
+        self.out.push(Effect::Follow);
+        self.schedule.mark();
+    }
+
+    /// Takes what the store holds, and publishes its plan where that is news. Returns the drains whose place is gone.
+    fn stand(&mut self, loaded: Loaded, now: Now) -> Vec<u64> {
+        let Loaded { end_revision, end, committed, fleet_then, decision_sequence, decision, rollout, trial, .. } =
+            loaded;
+        self.election.observe_term(loaded.term);
+        self.committer.end_revision = end_revision;
+        self.out.journal.end = end;
+        let tried = recovery::restore_decision(&mut self.decisions, decision, decision_sequence, rollout.as_ref());
+        self.rollouts.newest = rollout;
+        let (fleet, mask) = recovery::configuration(&mut self.current, loaded.candidate, loaded.documents);
+        let old = self.current.live.as_ref().map(|live| Arc::clone(&live.fleet));
+        let stays = self.current.live.as_ref().is_some_and(|l| l.fleet.revision == fleet.revision && l.mask == mask);
+        if !stays {
+            let gaps = Arc::new(tidegate_planner::gaps(&fleet, &mask));
+            self.turn(&Live { fleet: Arc::clone(&fleet), mask, gaps });
+        }
+        let (has_plan, generation) = (committed.is_some(), self.decisions.generation);
+        let gone = recovery::restore_intents(&mut self.current, loaded.intents, &fleet, has_plan, generation);
+        let sensed = match &old {
+            Some(old) if old.revision != fleet.revision => {
+                tidegate_planner::carry_over(old, &self.current.state, &fleet)
+            }
+            Some(_) | None => (*self.current.state).clone(),
+        };
+        let Some(committed) = committed else {
+            self.current.state = Arc::new(sensed);
+            return gone;
+        };
+        let news = self.decisions.published.is_none() || committed.generation != self.decisions.generation || !stays;
+        let decision = committed.decision;
+        (self.decisions.generation, self.decisions.decision_id) = (committed.generation, decision.max(tried));
+        self.decisions.remember(committed.generation, decision);
+        let plan = recovery::restore_plan(&mut self.current, sensed, committed, fleet_then.as_ref(), &fleet, now);
+        if let Some(plan) = plan.filter(|_| news).cloned() {
+            // What stood before stands again at once: edges that ask must find the last good plan, not wait for news.
+            let plan = Arc::new(plan);
+            self.decisions.published = Some(Arc::clone(&plan));
+            Arc::make_mut(&mut self.observed.loads).set(&fleet, &plan);
+            self.out.push(Effect::Publish { fleet, plan, generation: self.decisions.generation, decision });
+        }
+        let trial = trial.filter(|_| !self.drives());
+        self.rollouts.follow_trial(trial, self.current.fleet(), &mut self.out, now);
+        gone
+    }
+
+    /// Another fleet or mask stands from now on; what was learned under the one before goes along.
+    fn turn(&mut self, new: &Live) {
+        self.out.push(Effect::Targets(Arc::clone(&new.fleet)));
+        let old = self.current.live.replace(new.clone());
+        self.observed.turn(old.as_ref().map(|old| &*old.fleet), &new.fleet);
+        if let Some(old) = old {
+            self.senses.turn(&old.fleet, &new.fleet);
+        }
     }
 }
