@@ -3,7 +3,7 @@
 use crate::observe::economy::Economy;
 use crate::observe::observations::Observations;
 use crate::protocol::effect::{Denial, DenialKind, Effect, Identity};
-use crate::protocol::input::{Ask, Input, LoadIn, Loaded, Now, StoreState, Stored};
+use crate::protocol::input::{Ask, Input, Led, LoadIn, Loaded, Now, StoreState, Stored, Tried};
 use crate::reconcile::committer::{Committer, NextStep, WriteResult};
 use crate::reconcile::cycle::{Urgency, standing};
 use crate::reconcile::election::{Election, Takeover};
@@ -115,18 +115,10 @@ impl Controller {
             Input::Progress { generation, acked, outstanding } => {
                 self.decisions.progress(generation, acked, &outstanding, &mut self.out, now)
             }
-            Input::Trial { id, seen } => {
-                if let Some((word, how)) = self.rollouts.tried(id, seen) {
-                    self.said(word, &how, now);
-                }
-            }
+            Input::Trial { id, seen } => self.tried(id, seen, now),
             Input::Followed(loaded) => self.followed(*loaded, now),
             Input::Driver { revision, driver } => self.election.heard_driver(revision, driver, now),
-            Input::Led(answer) => {
-                if let Some(takeover) = self.election.led(answer, self.decisions.generation, now) {
-                    self.take_over(takeover, now);
-                }
-            }
+            Input::Led(answer) => self.led(answer, now),
             Input::Looked(store) => self.looked(store),
             Input::Beaten { number, answer } => self.beaten(number, &answer, now),
             Input::Tick => {}
@@ -417,6 +409,20 @@ impl Controller {
         asker.refuse(denial, &mut self.out, now);
     }
 
+    /// Rejects the request of an abandoned write and all queued requests.
+    fn deny_all(&mut self, pending: Option<Pending>, denial: &Denial) {
+        let askers = pending.and_then(|p| p.asked).map(|(asker, _)| asker).into_iter();
+        for asker in askers.chain(self.asks.drain(..).map(|w| w.asker)) {
+            asker.deny(denial.clone(), &mut self.out);
+        }
+    }
+
+    fn tried(&mut self, id: u64, seen: Tried, now: Now) {
+        if let Some((word, how)) = self.rollouts.tried(id, seen) {
+            self.said(word, &how, now);
+        }
+    }
+
     /// Reports an event to the canary, unless its promotion is being written.
     fn said(&mut self, word: Word, how: &str, now: Now) {
         // On its way to all: only the answer to that counts.
@@ -587,11 +593,7 @@ impl Controller {
         }
         let why = "another server has written to this store: this one has lost its term and stops deciding";
         self.election.stopped = true;
-        let askers = pending.asked.map(|(asker, _)| asker).into_iter();
-        let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
-        for asker in askers.chain(waiting) {
-            asker.deny(Denial::new(DenialKind::Unavailable, why, "ask the other server"), &mut self.out);
-        }
+        self.deny_all(Some(pending), &Denial::new(DenialKind::Unavailable, why, "ask the other server"));
         self.out.push(Effect::Stop { why: why.to_owned() });
     }
 
@@ -626,7 +628,10 @@ impl Controller {
     }
 
     /// Loads the stored state and starts a term after winning an election.
-    fn take_over(&mut self, Takeover { who, term, loaded }: Takeover, now: Now) {
+    fn led(&mut self, answer: Led, now: Now) {
+        let Some(Takeover { who, term, loaded }) = self.election.led(answer, self.decisions.generation, now) else {
+            return;
+        };
         let bare = loaded.committed.is_none();
         let gone = self.stand(*loaded, now);
         if bare {
@@ -637,7 +642,7 @@ impl Controller {
         self.senses.anew = true;
         // What moved last settles anew: nobody saw it meanwhile. A safety move is not held back.
         let all = vec![Some(now.mono); self.current.state.moved.len()];
-        let state = std::sync::Arc::make_mut(&mut self.current.state);
+        let state = Arc::make_mut(&mut self.current.state);
         (state.moved, state.forced) = (all.clone(), all);
         self.schedule.mark();
     }
@@ -678,12 +683,8 @@ impl Controller {
         self.rollouts.end_trial(&mut self.out, now);
         self.rollouts.forget();
         self.out.journal.abandon();
-        let askers = pending.and_then(|p| p.asked).map(|(asker, _)| asker).into_iter();
-        let waiting = std::mem::take(&mut self.asks).into_iter().map(|w| w.asker);
-        for asker in askers.chain(waiting) {
-            let why = "another server has taken over before this was recorded";
-            asker.deny(Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"), &mut self.out);
-        }
+        let why = "another server has taken over before this was recorded";
+        self.deny_all(pending, &Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"));
         self.out.push(Effect::Follow);
         self.schedule.mark();
     }

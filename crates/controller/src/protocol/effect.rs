@@ -177,6 +177,10 @@ pub struct Answer {
 }
 
 impl Answer {
+    pub(crate) fn applied(id: u64, sentences: Vec<String>) -> Self {
+        Self { id, sentences, plans: None, changed: true }
+    }
+
     pub(crate) fn unchanged(sentences: Vec<String>) -> Self {
         Self { id: 0, sentences, plans: None, changed: false }
     }

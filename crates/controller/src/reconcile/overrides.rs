@@ -50,9 +50,8 @@ pub(crate) fn ask_automation(
     if events.is_empty() {
         return Ok(Asked::Told(Answer::unchanged(vec!["automation was so already".to_owned()])));
     }
-    let answer = Answer { id: 0, sentences, plans: None, changed: true };
-    let change = Change { intents: Some(intents), events, ..Change::default() };
-    Ok(Asked::Changes(Box::new(change), answer))
+    let answer = Answer::applied(0, sentences);
+    Ok(Asked::set_intents(intents, events, answer))
 }
 
 /// A person's word on a provider's own API, in place of the one before; `trouble` none: no word any more.
@@ -104,9 +103,8 @@ pub(crate) fn ask_provider_api(
         }
     };
     let events = vec![event(&asker.by, &asker.reason, kind)];
-    let answer = Answer { id: 0, sentences: vec![sentence], plans: None, changed: true };
-    let change = Change { intents: Some(intents), events, ..Change::default() };
-    Ok(Asked::Changes(Box::new(change), answer))
+    let answer = Answer::applied(0, vec![sentence]);
+    Ok(Asked::set_intents(intents, events, answer))
 }
 
 pub(crate) fn ask_ramp(cx: Context, asker: &Asker, ask: RampAsk, now: Now) -> Asked {
@@ -130,9 +128,8 @@ pub(crate) fn ask_ramp(cx: Context, asker: &Asker, ask: RampAsk, now: Now) -> As
         return Asked::Told(Answer::unchanged(vec!["ramps were so already".to_owned()]));
     }
     let events = vec![event(&asker.by, &asker.reason, what)];
-    let answer = Answer { id: 0, sentences: vec![sentence.to_owned()], plans: None, changed: true };
-    let change = Change { intents: Some(intents), events, ..Change::default() };
-    Asked::Changes(Box::new(change), answer)
+    let answer = Answer::applied(0, vec![sentence.to_owned()]);
+    Asked::set_intents(intents, events, answer)
 }
 
 /// What time has ended, as a change to be written.

@@ -189,7 +189,7 @@ fn turning(cx: Context, live: &Live, asker: &Asker, passed: Passed, now: Now) ->
         let kind = EventKind::DrainExpired { id: d.id, place: d.place, service: d.service };
         event(&asker.by, "the new configuration no longer has its place", kind)
     }));
-    let answer = Answer { id: row.id, sentences, plans: None, changed: true };
+    let answer = Answer::applied(row.id, sentences);
     let rollout = Some(Rollout { stage: RolloutStage::Taken, ended: Some(now.wall), ..row });
     (Change { turn: Some(turn), intents: Some(intents), rollout, events, ..Change::default() }, answer)
 }

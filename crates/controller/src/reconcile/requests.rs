@@ -2,7 +2,7 @@
 
 use crate::protocol::effect::{Answer, Denial, DenialKind};
 use crate::protocol::input::Now;
-use crate::state::change::{Asked, Asker, Change};
+use crate::state::change::{Asked, Asker};
 use crate::state::context::Context;
 use crate::state::current::Live;
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
@@ -67,8 +67,7 @@ pub(crate) fn ask_drain(
     intents.drains.push(drain);
     intents.drains.sort_by_key(|d| d.id);
     let events = vec![event(&asker.by, &asker.reason, kind)];
-    let change = Change { intents: Some(intents), events, ..Change::default() };
-    Ok(Asked::Changes(Box::new(change), answer))
+    Ok(Asked::set_intents(intents, events, answer))
 }
 
 /// Nothing of the plan changes: it is put on record, and the shell makes the token.
@@ -88,7 +87,7 @@ pub(crate) fn ask_invite(
     };
     let sentence = format!("the token lets one prober in as {vantage}, once");
     out.note(now, &asker.by, &asker.reason, EventKind::ProberInvited { vantage, until });
-    Ok(Asked::Told(Answer { id: 0, sentences: vec![sentence], plans: None, changed: true }))
+    Ok(Asked::Told(Answer::applied(0, vec![sentence])))
 }
 
 pub(crate) fn ask_restore(
@@ -130,17 +129,15 @@ pub(crate) fn ask_restore(
     }
     let of = service.map(|s| live.fleet.services[s.at()].name.clone());
     let events = vec![event(&asker.by, &asker.reason, EventKind::Restored { place: named(place)?, service: of })];
-    let answer = Answer { id: 0, sentences, plans: None, changed: true };
-    let change = Change { intents: Some(intents), events, ..Change::default() };
-    Ok(Asked::Changes(Box::new(change), answer))
+    let answer = Answer::applied(0, sentences);
+    Ok(Asked::set_intents(intents, events, answer))
 }
 
 /// Journals a database command; the caller forwards it once it is stored.
 pub(crate) fn ask_database(cx: Context, asker: &Asker, database: String, order: String) -> Asked {
     let events = vec![event(&asker.by, &asker.reason, EventKind::DatabaseOrdered { database, order })];
     // With the intents as they are: only a change of these is answered after its write.
-    let change = Change { intents: Some(cx.current.intents.clone()), events, ..Change::default() };
-    Asked::Changes(Box::new(change), Answer::unchanged(Vec::new()))
+    Asked::set_intents(cx.current.intents.clone(), events, Answer::unchanged(Vec::new()))
 }
 
 fn named(place: &str) -> Result<Place, Denial> {

@@ -266,7 +266,7 @@ impl Rollouts {
             return Err(Denial::new(DenialKind::NotFound, "no edge is trying that configuration", lift));
         };
         let sentences = vec![format!("configuration {to} is taken back at edge {edge}; no other edge has seen it")];
-        let answer = Answer { id: *id, sentences, plans: None, changed: true };
+        let answer = Answer::applied(*id, sentences);
         self.said(Word::Withdrawn, &format!("{}: {}", asker.by, asker.reason), out, now);
         Ok(Asked::Told(answer))
     }

@@ -52,6 +52,13 @@ pub(crate) enum Asked {
     Tries(Box<(Passed, Change)>, Answer),
 }
 
+impl Asked {
+    /// Stores `intents` and journals `events`, then gives `answer`.
+    pub(crate) fn set_intents(intents: Intents, events: Vec<Event>, answer: Answer) -> Self {
+        Self::Changes(Box::new(Change { intents: Some(intents), events, ..Change::default() }), answer)
+    }
+}
+
 /// What people or time add to a cycle.
 #[derive(Debug, Default)]
 pub(crate) struct Change {
