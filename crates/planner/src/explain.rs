@@ -1,9 +1,9 @@
 //! Why, and why not: the report of a cycle. Owns no decision; reads what the tiers did.
 
-use crate::cycle::Work;
-use crate::failback::is_displaced;
 use crate::ledger::quantum;
 use crate::place::{Case, Ground, Stand};
+use crate::previous::is_displaced;
+use crate::work::Work;
 use tidegate_domain::{
     Accused, Alarm, Blame, Bps, ClassSplit, Disposition, Health, MilliRps, Mono, Move, MoveKind, PathFailure, PathFrom,
     Plan, Reason, RegionIx, RegionReport, Report, ServiceIx, Serving, SplitReport, Verdict, VoteKind,

@@ -2,8 +2,8 @@
 //!
 //! Owns that memory. Refuses to move anything: the paced tiers ask it.
 
-use crate::cycle::Work;
 use crate::place::{Case, Ground, Stand};
+use crate::work::Work;
 use tidegate_domain::{Bps, Displaced, MoveKind, RegionIx};
 
 /// What the tiers have taken from splits and the splits have not got back: everything that the safety tier moved, and
@@ -43,17 +43,6 @@ fn is_owed(g: &Ground, work: &Work, d: &Displaced) -> bool {
     // A gray place wants nothing while it is so.
     let ails = || g.place(split, d.region).stand == Stand::Slow;
     has < d.share.get() && (wanted || g.any_away || ails() || !room())
-}
-
-/// Whether the split lost a share of this region that it has not got back.
-pub(crate) fn is_displaced(g: &Ground, split: usize, region: RegionIx) -> bool {
-    displaced_share(g, split, region).is_some()
-}
-
-/// What it had there.
-pub(crate) fn displaced_share(g: &Ground, split: usize, region: RegionIx) -> Option<Bps> {
-    let (key, all) = ((g.class_of(split), g.group_of(split), region), &g.q.state.displaced);
-    all.binary_search_by_key(&key, |d| (d.class, d.group, d.region)).ok().map(|at| all[at].share)
 }
 
 /// Regions that are Down or drained and carry nothing fill by ramp later, as do those that a drain of one service has

@@ -5,10 +5,10 @@
 //! Owns that comparison and that memory. Refuses to blame: `health::traffic` does, and where all that is measured errs it
 //! blames nobody anew.
 
-use crate::cycle::Work;
 use crate::health::ERRORS_MIN;
-use crate::pace::changed;
+use crate::ledger::changed;
 use crate::place::{Ground, Stand};
+use crate::work::Work;
 use tidegate_domain::{Blame, Bps, Health, Received, RegionIx, ServiceIx, Traffic};
 
 /// The receiver at which at least half of the origin's excess is seen, or that is slow as the origin is, in words.

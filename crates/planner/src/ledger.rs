@@ -2,8 +2,8 @@
 //!
 //! Owns the arithmetic of shares, room and shedding. Refuses to decide when or why: the tiers call it.
 
-use crate::pace::comes_back;
 use crate::place::{Case, Ground, Load, Place, Stand};
+use crate::previous::comes_back;
 use std::collections::BTreeSet;
 use tidegate_domain::{Bps, ClassSplit, Health, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
@@ -68,6 +68,10 @@ impl Ledger {
             backend_load: vec![0; g.backends.count() * g.regions],
             is_goal: false,
         }
+    }
+    /// An empty ledger that may count on pods that have yet to start.
+    pub(crate) fn empty_goal(g: &Ground) -> Self {
+        Self { is_goal: true, ..Self::empty(g) }
     }
     #[inline]
     pub(crate) fn get(&self, split: usize, region: RegionIx) -> u16 {
@@ -263,6 +267,29 @@ impl Ledger {
 #[inline]
 pub(crate) fn quantum(g: &Ground, split: usize) -> Load {
     Load::from(g.demand[split]) * 10_000
+}
+
+/// What the split still has on drained places.
+pub(crate) fn drained(g: &Ground, now: &Ledger, split: usize) -> u16 {
+    on(g, now, split, |p| p.drain.is_some())
+}
+
+/// What the split has on such places.
+pub(crate) fn on(g: &Ground, now: &Ledger, split: usize, such: impl Fn(&Place) -> bool) -> u16 {
+    now.row(split)
+        .iter()
+        .enumerate()
+        .filter(|(r, b)| **b > 0 && such(g.place(split, (*r).into())))
+        .map(|(_, b)| b)
+        .sum()
+}
+
+/// Who gained and who lost.
+pub(crate) fn changed(before: &[u16], after: &[u16]) -> (Vec<RegionIx>, Vec<RegionIx>) {
+    let all = || before.iter().zip(after).enumerate();
+    let gained = all().filter(|(_, (b, a))| a > b).map(|(r, _)| RegionIx::from(r));
+    let lost = all().filter(|(_, (b, a))| a < b).map(|(r, _)| RegionIx::from(r));
+    (gained.collect(), lost.collect())
 }
 
 /// A place whose share only its own rule may change.
@@ -488,41 +515,4 @@ fn endpoints_out(g: &Ground, splits: &[ClassSplit]) -> Vec<tidegate_domain::Endp
         all.retain(|i| is(*i, Health::Down) || !last.contains(i));
     }
     all.into_iter().map(Into::into).collect()
-}
-
-/// The layout that configuration, health and demand ask for, with nothing to move away from but what is pinned: the
-/// goal of the economic tier.
-pub(crate) fn target(g: &Ground, now: &Ledger) -> Ledger {
-    target_for(g, now, Receivers::Goal)
-}
-
-/// The same as if no provider's API were in trouble.
-pub(crate) fn thawed_target(g: &Ground, now: &Ledger) -> Ledger {
-    target_for(g, now, Receivers::Thawed)
-}
-
-fn target_for(g: &Ground, now: &Ledger, to: Receivers) -> Ledger {
-    let stays = |place: &Place| pinned(&Place { frozen: place.frozen && to != Receivers::Thawed, ..*place });
-    let mut goal = Ledger { is_goal: true, ..Ledger::empty(g) };
-    let open = || g.sequence.iter().copied();
-    for split in open() {
-        if g.case[split] == Case::Open && g.is_weighed(split) {
-            crate::ruled::aim(g, split, now, &mut goal);
-            continue;
-        }
-        for region in (0..g.regions).map(RegionIx::from) {
-            if now.get(split, region) > 0 && (g.case[split] == Case::AllDown || stays(g.place(split, region))) {
-                goal.put(g, split, region, now.get(split, region));
-            }
-        }
-        goal.loose[split] = 10_000 - goal.row(split).iter().sum::<u16>();
-    }
-    for split in open().filter(|s| g.case[*s] == Case::Open && !g.is_weighed(*s)) {
-        let pass = |capped| Pass { kind: MoveKind::Economic, capped, to };
-        for capped in [true, false] {
-            goal.loose[split] -= goal.fill(g, split, goal.loose[split], pass(capped));
-        }
-        goal.spread(g, split, pass(true));
-    }
-    goal
 }

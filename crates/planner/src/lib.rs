@@ -21,14 +21,17 @@ mod drain;
 mod explain;
 mod failback;
 mod follow;
+mod goal;
 mod ledger;
 mod pace;
 mod pid;
 mod place;
+mod previous;
 mod relocate;
 mod ruled;
 mod safety;
 mod unrest;
+mod work;
 
 pub use authorize::{Authorized, Refusal, authorize};
 pub use capacity::is_forbidden;

@@ -4,15 +4,16 @@
 //! tier has just moved, and everything that safety rules forbid.
 
 use crate::capacity::Assume;
-use crate::cycle::Work;
-use crate::failback::is_displaced;
 use crate::follow::follows;
-use crate::ledger::{Ledger, Pass, Receivers, pinned, target, thawed_target};
+use crate::goal::{target, thawed_target};
+use crate::ledger::{Ledger, Pass, Receivers, changed, drained, on, pinned};
 use crate::pid;
 use crate::place::{Case, Ground, Place, Stand};
+use crate::previous::{comes_back, is_displaced, is_ramping, ramp};
 use crate::ruled::{coming_back, is_stepping};
 use crate::unrest::Unrest;
-use tidegate_domain::{Millis, Mono, MoveKind, Pid, Ramp, Reason, RegionIx, Stay, Switch, Wall};
+use crate::work::Work;
+use tidegate_domain::{Millis, Mono, MoveKind, Pid, Reason, RegionIx, Stay, Switch, Wall};
 
 /// A step that stops short must move this much, in basis points: less is rounding, and would twitch.
 const WORTH_STEPPING: u16 = 100;
@@ -49,21 +50,6 @@ pub(crate) fn run(g: &Ground, work: &mut Work) {
             return;
         }
     }
-}
-
-/// What the split still has on drained places.
-pub(crate) fn drained(g: &Ground, now: &Ledger, split: usize) -> u16 {
-    on(g, now, split, |p| p.drain.is_some())
-}
-
-/// What the split has on such places.
-fn on(g: &Ground, now: &Ledger, split: usize, such: impl Fn(&Place) -> bool) -> u16 {
-    now.row(split)
-        .iter()
-        .enumerate()
-        .filter(|(r, b)| **b > 0 && such(g.place(split, (*r).into())))
-        .map(|(_, b)| b)
-        .sum()
 }
 
 /// The freeze window that is open, and when it ends.
@@ -189,14 +175,6 @@ fn leave(g: &Ground, work: &mut Work, split: usize, unrest: &Unrest, such: impl 
     }
 }
 
-/// Who gained and who lost.
-pub(crate) fn changed(before: &[u16], after: &[u16]) -> (Vec<RegionIx>, Vec<RegionIx>) {
-    let all = || before.iter().zip(after).enumerate();
-    let gained = all().filter(|(_, (b, a))| a > b).map(|(r, _)| RegionIx::from(r));
-    let lost = all().filter(|(_, (b, a))| a < b).map(|(r, _)| RegionIx::from(r));
-    (gained.collect(), lost.collect())
-}
-
 fn undo(g: &Ground, now: &mut Ledger, split: usize, row: &[u16]) {
     for region in (0..g.regions).map(RegionIx::from) {
         now.take(g, split, region, 10_000);
@@ -270,23 +248,6 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
         Some((reason, until)) => work.wait(split, reason, until),
         None => step(g, work, split, goal, kind, &gains),
     }
-}
-
-/// What left it found the same elsewhere: its share comes back without waiting for what an economic move waits for.
-pub(crate) fn comes_back(g: &Ground, split: usize, region: RegionIx) -> bool {
-    let service = g.service_of(split);
-    let left = g.q.judged.followed.iter().any(|f| (f.service, f.from) == (service, region));
-    left && is_displaced(g, split, region)
-}
-
-pub(crate) fn is_ramping(g: &Ground, split: usize, kind: MoveKind) -> bool {
-    ramp(g, split, kind).is_some()
-}
-
-pub(crate) fn ramp<'a>(g: &Ground<'a>, split: usize, kind: MoveKind) -> Option<&'a Ramp> {
-    let (class, group) = (g.class_of(split), g.group_of(split));
-    let all = &g.q.state.ramps;
-    all.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok().map(|at| &all[at]).filter(|r| r.kind == kind)
 }
 
 /// How much of what is `left` the next step moves.

@@ -7,7 +7,6 @@ mod tables;
 
 use crate::capacity::{Assume, Pods};
 use crate::health::Judgement;
-use crate::ledger::Ledger;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use tables::{demand, leave, limit_of};
@@ -387,11 +386,11 @@ impl<'a> Ground<'a> {
 
     /// Takes up what this cycle did so far: a region that is not in `returning` any more needs no ramp, nor does a service that
     /// has come back to one. Says whether there was any such thing.
-    pub(crate) fn have_returned(&mut self, returning: &[RegionIx], now: &Ledger) -> bool {
+    pub(crate) fn have_returned<'r>(&mut self, returning: &[RegionIx], row: impl Fn(usize) -> &'r [u16]) -> bool {
         let mut any = false;
         for split in 0..self.splits() {
             let backend = self.backend_of(split);
-            for (r, _) in now.row(split).iter().enumerate().filter(|(r, b)| **b > 0 && self.returning[*r]) {
+            for (r, _) in row(split).iter().enumerate().filter(|(r, b)| **b > 0 && self.returning[*r]) {
                 any |= !std::mem::replace(&mut self.carries[backend * self.regions + r], true);
             }
         }

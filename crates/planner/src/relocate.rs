@@ -4,9 +4,9 @@
 //! Owns the search for such chains, the shortest first: they end where there is room, else with the lowest class on the
 //! way, which is then loose itself. Refuses to shed for the sake of an equal or lower class.
 
-use crate::cycle::Work;
 use crate::ledger::{Ledger, Pass, Receivers, pinned, quantum, receives};
 use crate::place::{Case, Ground, Load, Stand};
+use crate::work::Work;
 use std::collections::BTreeSet;
 use tidegate_domain::{MoveKind, RegionIx};
 

@@ -2,10 +2,9 @@
 //!
 //! Owns the goal that the paced tiers step towards. Refuses to judge what pays: that is `weigh`.
 
-use crate::failback::displaced_share;
 use crate::ledger::{Ledger, Pass, Receivers, pinned, receives};
-use crate::pace::{comes_back, ramp};
 use crate::place::Ground;
+use crate::previous::{comes_back, displaced_share, ramp};
 use tidegate_domain::{Millis, MoveKind, RegionIx, Weight};
 
 /// Puts the split's goal into `goal`, where it has nothing yet.

@@ -3,10 +3,10 @@
 //! Owns vacating, trimming, refilling and shedding. Bound by policy's answer for safety moves, by the switch and by
 //! doubt; never by share cap, residency or freeze. A returning place receives only what would else be refused.
 
-use crate::cycle::Work;
 use crate::ledger::{Pass, Receivers, Standing, lay_weights, quantum};
 use crate::place::{Case, Ground, Load, Place, Stand};
 use crate::relocate;
+use crate::work::Work;
 use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
 /// Runs the tier over every split.

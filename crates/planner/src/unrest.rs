@@ -3,9 +3,10 @@
 //! Owns who disturbs whom: by class and by receiving region, never by the fleet as a whole. Refuses to decide what is
 //! worth a move.
 
-use crate::cycle::Work;
-use crate::pace::{drained, is_ramping};
+use crate::ledger::drained;
 use crate::place::Ground;
+use crate::previous::is_ramping;
+use crate::work::Work;
 use tidegate_domain::{Millis, Mono, MoveKind, RegionIx, Wall};
 
 /// A drain or a return that a person asked for waits for others at most so many settle times.

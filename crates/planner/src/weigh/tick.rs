@@ -1,16 +1,16 @@
 //! One weighing: every account is booked, asked what pays, and held to the rules that bind economic moves.
 
-use super::account::Arrival;
+use super::account::{self, Arrival};
 use super::cost::TONNE;
 use super::feasible::{Bar, Feasible, Proposal, Subject};
 use super::forecast::{self, Outlook, SCALE};
 use super::moves::{Moves, gains, one_way, returns, share};
 use super::rule::{Choice, HEAD_START, Round, Task};
-use super::{Costing, Scales, Weighing, account, weights};
-use crate::failback::is_displaced;
+use super::{Costing, Scales, Weighing, weights};
 use crate::ledger::pinned;
-use crate::pace::{held, is_ramping, paused};
+use crate::pace::{held, paused};
 use crate::place::{Case, Stand};
+use crate::previous::{is_displaced, is_ramping};
 use crate::ruled::is_stepping;
 use crate::why::sentence;
 use tidegate_domain::{
