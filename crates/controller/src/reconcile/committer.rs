@@ -1,11 +1,7 @@
-//! From a cycle's output to a committed plan: authorise, write ahead, and only then publish.
+//! Sends one write at a time to the store, resolves its outcome, and backs off after a rejection.
 //!
-//! Owns what is written together and when the next try is due. Refuses to publish what the store has not kept.
-//!
-//! The store's answers, and the way on when it gave none.
-//!
-//! Owns the doubt after a write without an answer: the head is read until it is known whether it was kept. Refuses to
-//! write anything else meanwhile.
+//! A plan is published only after its write is durable. If a write gets no answer, the journal's head is read until the
+//! outcome is known, and nothing else is written meanwhile.
 
 use crate::protocol::effect::{Denial, DenialKind, Effect};
 use crate::protocol::input::{Head, Now, StoreState, Stored};
