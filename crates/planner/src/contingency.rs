@@ -1,10 +1,11 @@
 //! What if: the plan under a loss, made and checked beforehand.
 
-use crate::capacity::{self, Assume};
+use crate::capacity;
 use crate::cycle::{decide, plan_weights};
 use crate::health::{self, Judgement};
 use crate::lint;
 use crate::place::Question;
+use crate::pods::Assume;
 use crate::why;
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! Owns the order of the tiers and the memory between cycles. Refuses IO, clocks and chance: the same input gives the
 //! same output, and the same view and plan again change nothing.
 
-use crate::capacity::{self, Assume};
+use crate::capacity;
 use crate::explain;
 use crate::failback;
 use crate::follow;
@@ -11,6 +11,7 @@ use crate::health;
 use crate::ledger;
 use crate::pace;
 use crate::place::{Case, Ground, Question};
+use crate::pods::Assume;
 use crate::safety;
 use crate::work::Work;
 use tidegate_domain::{Accused, CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, State, WeightSnapshot};
@@ -33,7 +34,7 @@ pub fn cycle(input: &CycleInput) -> CycleOutput {
 pub(crate) fn decide(q: Question) -> CycleOutput {
     let mut output = plan_weights(q);
     if !q.fleet.kubernetes.clusters.is_empty() {
-        capacity::size(q, &mut output);
+        capacity::size(q, &mut output, plan_weights);
     }
     output
 }

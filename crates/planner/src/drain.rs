@@ -2,10 +2,10 @@
 //!
 //! Owns the preview. Refuses nothing by taste: each refusal names the rule and what would lift it.
 
-use crate::capacity::Assume;
 use crate::cycle::plan_weights;
 use crate::health::Judgement;
 use crate::place::{Case, Ground, Question, Stand};
+use crate::pods::Assume;
 use std::fmt;
 use tidegate_domain::{
     ClassIx, ClassSplit, Drain, Fleet, GroupIx, Mask, Millis, Mono, Move, MoveKind, Plan, Reason, RegionIx, Report,

@@ -2,7 +2,8 @@
 //!
 //! Owns the arithmetic of shares, room and shedding. Refuses to decide when or why: the tiers call it.
 
-use crate::place::{Case, Ground, Load, Place, Stand};
+use crate::place::{Case, Ground, Place, Stand};
+use crate::pods::Load;
 use crate::previous::comes_back;
 use std::collections::BTreeSet;
 use tidegate_domain::{Bps, ClassSplit, Health, MoveKind, Plan, RegionIx, Serving, Weight, apportion};

@@ -3,12 +3,12 @@
 //! Owns pacing: share cap, settle time, minimum residency, freeze, the switches. Refuses to touch a split that the safety
 //! tier has just moved, and everything that safety rules forbid.
 
-use crate::capacity::Assume;
 use crate::follow::follows;
 use crate::goal::{target, thawed_target};
 use crate::ledger::{Ledger, Pass, Receivers, changed, drained, on, pinned};
 use crate::pid;
 use crate::place::{Case, Ground, Place, Stand};
+use crate::pods::Assume;
 use crate::previous::{comes_back, is_displaced, is_ramping, ramp};
 use crate::ruled::{coming_back, is_stepping};
 use crate::unrest::Unrest;

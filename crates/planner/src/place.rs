@@ -5,8 +5,8 @@
 
 mod tables;
 
-use crate::capacity::{Assume, Pods};
 use crate::health::Judgement;
+use crate::pods::{Assume, Load, Pods};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use tables::{demand, leave, limit_of};
@@ -14,9 +14,6 @@ use tidegate_domain::{
     Backends, ClassIx, EndpointIx, Fleet, GroupIx, Health, Mask, Millis, Mono, MoveKind, RegionIx, Ruling, ServiceIx,
     State, View, Wall,
 };
-
-/// Load in units of 10⁻⁸ milli-rps, so that demand × basis points × basis points stays exact.
-pub(crate) type Load = u128;
 
 /// How a service stands in a region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,8 @@
 //! way, which is then loose itself. Refuses to shed for the sake of an equal or lower class.
 
 use crate::ledger::{Ledger, Pass, Receivers, pinned, quantum, receives};
-use crate::place::{Case, Ground, Load, Stand};
+use crate::place::{Case, Ground, Stand};
+use crate::pods::Load;
 use crate::work::Work;
 use std::collections::BTreeSet;
 use tidegate_domain::{MoveKind, RegionIx};

@@ -4,7 +4,8 @@
 //! doubt; never by share cap, residency or freeze. A returning place receives only what would else be refused.
 
 use crate::ledger::{Pass, Receivers, Standing, lay_weights, quantum};
-use crate::place::{Case, Ground, Load, Place, Stand};
+use crate::place::{Case, Ground, Place, Stand};
+use crate::pods::Load;
 use crate::relocate;
 use crate::work::Work;
 use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};

@@ -14,16 +14,15 @@ mod workers;
 
 pub(crate) use estimate::{assumed_view, late, pod_starts};
 pub use supply::is_forbidden;
-pub(crate) use supply::{Assume, Pods};
 
-use crate::cycle::plan_weights;
 use crate::place::{Ground, Question};
+use crate::pods::Assume;
 use need::Needs;
 use scale::Sizer;
 use tidegate_domain::{CycleOutput, Plan, Reason, Report, State};
 
 /// Adds the wanted replicas, their explanation and their alarms to `output`, which holds this cycle's weights.
-pub(crate) fn size(q: Question, output: &mut CycleOutput) {
+pub(crate) fn size(q: Question, output: &mut CycleOutput, plan_weights: fn(Question) -> CycleOutput) {
     let Some(mut plan) = output.state.plan.take() else { return };
     plan.replicas = q.state.plan.as_ref().map(|p| p.replicas.clone()).unwrap_or_default();
     let state = State { plan: Some(plan.clone()), pools: q.state.pools.clone(), ..output.state.clone() };
@@ -50,7 +49,7 @@ fn explain_waits(g: &Ground, plan: &Plan, goal: &Plan, report: &mut Report) {
         };
         let lacking = later.receivers().find_map(|region| {
             let ready = g.pods.ready_in(g.q.fleet, placement, region)?;
-            let needed = need::pods_for(g, placement, region, loads[g.pod_cell(placement, region)]);
+            let needed = supply::pods_for(g, placement, region, loads[g.pod_cell(placement, region)]);
             (ready < needed).then_some(Reason::ReadyPods { region, ready })
         });
         if let Some(reason) = lacking {

@@ -1,30 +1,10 @@
 //! The pods that each pool needs: for the present weights, for the goal, and as standby.
 
-use super::supply::{LOAD_PER_MILLI_RPS, Supply};
+use super::supply::pods_for;
 use super::{standby, workers};
-use crate::place::{Ground, Load};
+use crate::place::Ground;
+use crate::pods::{Need, Situation, Supply};
 use tidegate_domain::{PlacementIx, Plan, PoolIx, RegionIx, WorkloadRole};
-
-/// The need of one pool. Each figure includes the one before it.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Need {
-    pub(super) serving: u32,
-    pub(super) planned: u32,
-    pub(super) with_standby: u32,
-    /// Its region cannot get the pods for the load that it has.
-    pub(super) short: bool,
-}
-
-/// The state of one workload as a whole.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Situation {
-    /// Some of its load, or of its replicas, is not being served.
-    pub(super) unserved: bool,
-    /// Pods are wanted for load that has not moved yet.
-    pub(super) moving: bool,
-    /// Even the goal sheds load, or leaves some in a drained region.
-    pub(super) out_of_capacity: bool,
-}
 
 #[derive(Debug)]
 pub(super) struct Needs {
@@ -89,13 +69,6 @@ impl Needs {
             self.pools[pool.at()] = Need { serving: serving[i], planned, with_standby, short: missing > 0 };
         }
     }
-}
-
-/// The pods that `load` needs in a region, beside its listed endpoints.
-pub(super) fn pods_for(g: &Ground, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
-    let per_pod = g.q.fleet.kubernetes.placements[placement.at()].per_pod().map_or(1, |load| load.0.max(1));
-    let pods = u32::try_from(load.div_ceil(Load::from(per_pod) * LOAD_PER_MILLI_RPS)).unwrap_or(u32::MAX);
-    pods.saturating_sub(g.pods.listed[g.pod_cell(placement, region)])
 }
 
 /// Takes `total` pods first from the pools that cannot be scaled, then evenly from the others. May fall short.

@@ -2,8 +2,8 @@
 
 use super::need::Needs;
 use super::scale::Sizer;
-use super::supply::Ceiling;
 use crate::place::Ground;
+use crate::pods::Ceiling;
 use tidegate_domain::{Alarm, Cluster, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind, WorkloadRole};
 
 /// A cluster raises an alarm once it has been unreachable for this long; a restart of its agent takes less.

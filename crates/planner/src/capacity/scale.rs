@@ -1,9 +1,10 @@
 //! Moves the wanted replicas towards the need: up at once and by priority, down late and in steps (I17).
 
 use super::need::Needs;
-use super::supply::Supply;
+use super::supply::current;
 use crate::pace::steps_paused;
 use crate::place::Ground;
+use crate::pods::Supply;
 use tidegate_domain::{
     Bps, ClassIx, GroupIx, Millis, PodPool, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx, Replicas,
     Scaler, Serving, WorkloadRole,
@@ -290,16 +291,5 @@ impl<'a> Sizer<'a> {
     fn is_used(&self, pool: PoolIx, reported: &[(ClassIx, RegionIx)]) -> bool {
         let (placement, region) = (self.g.q.fleet.placement_of(pool), self.g.q.fleet.cluster_of(pool).region);
         placement.per_pod().is_some() && placement.classes.iter().any(|c| reported.binary_search(&(*c, region)).is_ok())
-    }
-}
-
-/// The replicas that a pool starts this cycle with. One that is scaled for the first time keeps what it has.
-pub(super) fn current(scaled_by: Scaler, supply: &Supply) -> Option<u32> {
-    let found = supply.observed.replicas.min(supply.observed.autoscaler_min.unwrap_or(u32::MAX));
-    match supply.fixed {
-        _ if scaled_by == Scaler::Nobody => None,
-        None => supply.wanted.or(Some(found)),
-        Some(PoolStatus::Pinned) => None,
-        Some(_) => supply.wanted,
     }
 }

@@ -1,7 +1,8 @@
 //! Warm standby: the load that each region would receive in the worst loss of one provider.
 
 use crate::ledger::{self, Pass, Receivers, quantum, receives};
-use crate::place::{Ground, Load};
+use crate::place::Ground;
+use crate::pods::Load;
 use tidegate_domain::{Bps, MoveKind, PlacementIx, Plan, RegionIx, WorkloadRole};
 
 const OUTAGE: Pass = Pass { kind: MoveKind::Safety, capped: false, to: Receivers::Fit };

@@ -1,7 +1,7 @@
 //! The pods that each pool has and could get, and the load limits that follow from them.
 
-use super::need::pods_for;
-use crate::place::{Ground, Load};
+use crate::place::Ground;
+use crate::pods::{Assume, Ceiling, Load, Supply};
 use tidegate_domain::{
     Bps, Fleet, Health, Mask, Millis, MoveKind, PlacementIx, Plan, PoolIx, PoolObservation, PoolStatus, ProblemKind,
     RegionIx, Scaler, Serving,
@@ -12,81 +12,21 @@ pub(super) const LOAD_PER_MILLI_RPS: Load = 100_000_000;
 /// An agent reports the result of a write within this time.
 const WRITE_REPORTED: Millis = Millis(2_000);
 
-/// The pods that a run of the planner counts on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Assume {
-    /// Ready pods only. No other plan may be published.
-    ReadyPods,
-    /// Every obtainable pod: for previews, and for the choice of the cheapest layout.
-    PodsStarted,
-    /// The same, and every move that may begin is made in one step.
-    MovesFinished,
+/// The pods that `load` needs in a region, beside its listed endpoints.
+pub(super) fn pods_for(g: &Ground, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
+    let per_pod = g.q.fleet.kubernetes.placements[placement.at()].per_pod().map_or(1, |load| load.0.max(1));
+    let pods = u32::try_from(load.div_ceil(Load::from(per_pod) * LOAD_PER_MILLI_RPS)).unwrap_or(u32::MAX);
+    pods.saturating_sub(g.pods.listed[g.pod_cell(placement, region)])
 }
 
-/// The limit on a pool's replicas that binds first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ceiling {
-    PodsMax,
-    Nodes,
-    Quota,
-}
-
-/// What one pool has and could get.
-#[derive(Debug, Clone)]
-pub(super) struct Supply {
-    pub(super) observed: PoolObservation,
-    /// The reason why the planner cannot scale it; none if it can.
-    pub(super) fixed: Option<PoolStatus>,
-    /// The replicas that the current plan wants.
-    pub(super) wanted: Option<u32>,
-    /// The replicas that it has, or is about to have.
-    pub(super) claimed: u32,
-    /// Ready pods that may be given traffic.
-    pub(super) ready: u32,
-    /// The most replicas that fit in the cluster beside what other workloads have been promised.
-    pub(super) cluster_max: u32,
-    /// While its workload is unserved: the replicas of lower priorities in the cluster that carry no load.
-    reclaimable: u32,
-    /// The most replicas that its own quotas and autoscaler allow.
-    pub(super) own_max: u32,
-    pub(super) ceiling: Ceiling,
-    /// Its last scale-up was abandoned, and may not be tried again yet.
-    pub(super) stalled: bool,
-}
-
-impl Supply {
-    pub(super) fn max(&self) -> u32 {
-        self.cluster_max.saturating_add(self.reclaimable).min(self.own_max)
-    }
-    /// The pods that a move may count on.
-    pub(super) fn obtainable(&self) -> u32 {
-        match self.fixed {
-            None if !self.stalled => self.max().max(self.ready),
-            None | Some(_) => self.ready,
-        }
-    }
-}
-
-/// The pod tables of one planning context. Cells are placement × region.
-#[derive(Debug, Default)]
-pub(crate) struct Pods {
-    /// By pool.
-    pub(super) supply: Vec<Supply>,
-    /// By cell: the current plan sends requests there.
-    pub(super) carrying: Vec<bool>,
-    /// By cell: listed endpoints that are not down. Each counts as one pod.
-    pub(super) listed: Vec<u32>,
-    /// By cell: the load up to which weights may rise now.
-    limit: Vec<Load>,
-    /// By cell: the same once every obtainable pod is ready.
-    goal_limit: Vec<Load>,
-}
-
-impl Pods {
-    /// The ready pods of a workload in a region; none if it has no pool there.
-    pub(crate) fn ready_in(&self, fleet: &Fleet, placement: PlacementIx, region: RegionIx) -> Option<u32> {
-        let pools = fleet.pools_of(placement).filter(|p| fleet.cluster_of(*p).region == region);
-        pools.map(|p| self.supply[p.at()].ready).reduce(u32::saturating_add)
+/// The replicas that a pool starts this cycle with. One that is scaled for the first time keeps what it has.
+pub(super) fn current(scaled_by: Scaler, supply: &Supply) -> Option<u32> {
+    let found = supply.observed.replicas.min(supply.observed.autoscaler_min.unwrap_or(u32::MAX));
+    match supply.fixed {
+        _ if scaled_by == Scaler::Nobody => None,
+        None => supply.wanted.or(Some(found)),
+        Some(PoolStatus::Pinned) => None,
+        Some(_) => supply.wanted,
     }
 }
 

@@ -3,11 +3,10 @@
 //! A worker that is safe to run twice starts at its destination before it stops at its source. Any other stops first,
 //! and its replicas in an unreachable cluster are never replaced, because they may still be running.
 
-use super::need::{Need, Situation};
-use super::scale::current;
-use super::supply::Supply;
+use super::supply::current;
 use crate::pace::{paused, steps_paused};
 use crate::place::Ground;
+use crate::pods::{Need, Situation, Supply};
 use tidegate_domain::{MoveKind, PicoDollars, PlacementIx, PoolIx, PoolStatus};
 
 /// One pool of the worker.

@@ -1,7 +1,7 @@
 //! Builds the tables of a planning context from the fleet, the verdicts and the operators' requests.
 
-use super::{ANY, CONFIG, Case, Ground, Load, Place, Stand, bit};
-use crate::capacity::Assume;
+use super::{ANY, CONFIG, Case, Ground, Place, Stand, bit};
+use crate::pods::{Assume, Load};
 use std::collections::BTreeSet;
 use tidegate_domain::{
     Blame, ClassIx, EndpointIx, Fleet, GroupIx, Health, Jurisdiction, Mask, Mono, PathFrom, RegionIx, Scope, ServiceIx,

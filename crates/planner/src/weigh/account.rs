@@ -2,7 +2,8 @@
 
 use super::cost::Costing;
 use super::feasible::Subject;
-use super::moves::{distance, one_way, padded, walk};
+use super::moves::{distance, one_way, walk};
+use crate::padding::padded;
 use tidegate_domain::{Account, Basis, Layout, Millis, PicoDollars, Ruling, Totals, Trail, Weight};
 
 /// Layouts over several regions that are remembered; the one that was not wanted for longest makes way.

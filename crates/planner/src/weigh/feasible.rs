@@ -3,7 +3,8 @@
 use super::Scales;
 use super::moves::share;
 use crate::ledger::{FOOTHOLD, Pass, Receivers, quantum, receives};
-use crate::place::{Load, Stand};
+use crate::place::Stand;
+use crate::pods::Load;
 use tidegate_domain::{Bps, ClassIx, GroupIx, Millis, MoveKind, PicoDollars, RegionIx, Weight};
 
 /// Room is told in steps of so many basis points, so that it does not change with every request.

@@ -16,14 +16,14 @@ mod tick;
 pub use cost::Costing;
 pub use feasible::{Limit, Problem, Proposal};
 pub use moves::FLAP_WINDOW;
-pub(crate) use moves::padded;
+
 pub use prices::{Price, believe};
 pub use sheet::sheets;
 
-use crate::capacity::Assume;
 use crate::health::{self, Judgement};
 use crate::ledger::{self, Ledger};
-use crate::place::{Case, Ground, Load, Question};
+use crate::place::{Case, Ground, Question};
+use crate::pods::{Assume, Load};
 use feasible::Subject;
 use tidegate_domain::{
     Books, Bps, Economics, Fleet, GroupIx, Mask, MilliRps, Millis, Mono, PicoDollars, Quote, RegionIx, RttClass,

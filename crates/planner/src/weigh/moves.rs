@@ -5,13 +5,6 @@ use tidegate_domain::{Bps, Layout, Left, Millis, PicoDollars, RegionIx, Trail, W
 
 /// A move that returns to a region within this time is a flap.
 pub const FLAP_WINDOW: Millis = Millis(4 * Millis::HOUR.0);
-/// The rule takes a move for dearer by half, and by five cents at most: it keeps cheap moves from chasing noise.
-const PADDING: PicoDollars = PicoDollars(PicoDollars::DOLLAR.0 / 20);
-
-/// The cost of a move as the rule counts it: the unit of its evidence.
-pub(crate) fn padded(cost: PicoDollars) -> PicoDollars {
-    cost + PicoDollars(cost.0 >> 1).min(PADDING)
-}
 
 /// Symmetric: the dearer of the two directions counts.
 #[derive(Debug)]

@@ -5,7 +5,8 @@
 //! has the bound and its proof. Owns the parameters; knows nothing of regions, feeds or clocks.
 
 use super::forecast::QUARTERS;
-use super::moves::{Moves, padded, returns, walk};
+use super::moves::{Moves, returns, walk};
+use crate::padding::padded;
 use std::cmp::Reverse;
 use tidegate_domain::{Account, Basis, Bps, Evidence, Millis, PicoDollars, Stay};
 

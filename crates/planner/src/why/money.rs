@@ -1,6 +1,6 @@
 //! A ruling as a sentence: every refusal with its number, every decision with what it would save.
 
-use crate::weigh::padded;
+use crate::padding::padded;
 use tidegate_domain::{Basis, Bps, Evidence, Fleet, Millis, PicoDollars, Ruling, Stay, Weight};
 
 /// `azure/westeurope`, or `aws/eu-central-1 60 % and gcp/europe-west4 40 %`.
