@@ -258,7 +258,7 @@ fn draft_decision(
         id: cx.decisions.decision_id + 1,
         at: input.view.wall,
         generation: cx.decisions.generation + u64::from(tries.is_none()),
-        term: term,
+        term,
         parent_generation: cx.decisions.generation,
         input: input_root,
         input_range: (cx.decisions.last_decision_sequence + 1, draft.end.sequence),
@@ -273,7 +273,7 @@ fn draft_decision(
     draft.decide(&decision);
     let plan = CommittedPlan {
         generation: decision.generation,
-        term: term,
+        term,
         fleet: live.fleet.revision,
         decision: decision.id,
         plan: output.state.plan.clone().unwrap_or_default(),
