@@ -1,106 +1,48 @@
 //! The controller's memory and its two doors: `handle` takes inputs, `step` decides.
 
-use crate::asks::{Asker, Waiting};
-use crate::commit::{Change, Hold, Pending};
-use crate::demand::Demand;
-use crate::economy::Economy;
-use crate::effect::{Denial, DenialKind, Effect};
-use crate::input::{Input, LoadIn, Loaded, Now};
-use crate::intents::{self, Override};
-use crate::journal::Journal;
-use crate::loads::{self, Loads};
-use crate::members::Members;
-use crate::model::{LastDecision, Model, StoreState};
-use crate::names::Names;
-use crate::observe::clusters::Clusters;
-use crate::reports::Reports;
-use crate::rollout::Rollouts;
-use crate::senses::Senses;
-use crate::stages::Word;
-use crate::term::Part;
-use crate::window::Window;
-use std::collections::{BTreeSet, VecDeque};
+use crate::observe::economy::Economy;
+use crate::observe::observations::Observations;
+use crate::protocol::effect::{Denial, DenialKind, Effect, Identity};
+use crate::protocol::input::{Ask, Input, Led, LoadIn, Loaded, Now, StoreState, Stored, Tried};
+use crate::reconcile::committer::{Committer, NextStep, WriteResult};
+use crate::reconcile::cycle::{Urgency, standing};
+use crate::reconcile::election::{Election, Takeover};
+use crate::reconcile::findings::Senses;
+use crate::reconcile::reload::{self, Reload};
+use crate::reconcile::rollouts::Rollouts;
+use crate::reconcile::transaction::{self, Bodies, EncodeFailure, Outcome, Pending, Transaction, summary};
+use crate::reconcile::{overrides, recovery, requests};
+use crate::state::change::{Asked, Asker, Change, Turn, Waiting};
+use crate::state::context::Context;
+use crate::state::current::{Current, Live};
+use crate::state::decisions::Decisions;
+use crate::state::model::Model;
+use crate::state::schedule::Schedule;
+use crate::state::stages::Word;
+use crate::storage::outbox::Outbox;
+use std::collections::VecDeque;
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Intents, Mask, Millis, Mono, Plan, PodView, State, Subject, View, Wall};
-use tidegate_store::record::{Event, EventKind};
+use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Millis, Mono};
+use tidegate_planner::weigh::Scene;
+use tidegate_store::record::{Driver, EventKind};
 
-/// A cycle runs at least so often, for staleness and alarms.
-const BEAT: Millis = Millis(1_000);
 /// Questions that may wait; one more is refused.
 const ASKS_MAX: usize = 64;
-/// Generations whose decision is known; edges that speak of an older one are far behind.
-const DECISIONS_MAX: usize = 256;
-
-/// Fleet, policy and what follows from both.
-#[derive(Debug, Clone)]
-pub(crate) struct Live {
-    pub(crate) fleet: Arc<Fleet>,
-    pub(crate) mask: Arc<Mask>,
-    /// Losses without a plan that serves everything, in sentences.
-    pub(crate) gaps: Arc<Vec<String>>,
-}
 
 /// The one owner of what was decided.
 #[derive(Debug, Default)]
 pub struct Controller {
-    pub(crate) live: Option<Live>,
-    /// Of the fleet that stands.
-    pub(crate) names: Names,
-    /// Shared with the picture for readers, which is made after every step.
-    pub(crate) state: Arc<State>,
-    pub(crate) intents: Intents,
-    pub(crate) reports: Reports,
-    /// Shared with the picture for readers.
-    pub(crate) loads: Arc<Loads>,
-    pub(crate) demand: Demand,
-    /// Shared with the picture for readers.
-    pub(crate) economy: Arc<Economy>,
-    /// What edges measured within the last seconds.
-    pub(crate) window: Window,
-    pub(crate) clusters: Clusters,
-    /// Whom this server's gossip hears.
-    members: Members,
-    /// The newest generation that all edges hold.
-    acked: u64,
-    pub(crate) journal: Journal,
-    pub(crate) pending: Option<Pending>,
-    pub(crate) asks: VecDeque<Waiting>,
-    pub(crate) end_revision: u64,
-    pub(crate) term: u64,
-    /// The highest term that this server has seen, whoever had it: the store may forget it.
-    pub(crate) term_seen: u64,
-    pub(crate) generation: u64,
-    pub(crate) decision_id: u64,
-    pub(crate) last_decision_sequence: u64,
-    pub(crate) last_decision: Option<LastDecision>,
-    /// Generations and their decisions, the newest last.
-    decisions: VecDeque<(u64, u64)>,
-    pub(crate) published: Option<Arc<Plan>>,
+    current: Current,
+    decisions: Decisions,
+    observed: Observations,
+    schedule: Schedule,
+    election: Election,
+    committer: Committer,
     /// Configurations that were sent, and the one that an edge tries.
-    pub(crate) rollouts: Rollouts,
-    pub(crate) documents_stored: bool,
-    /// The store holds the intents, or there have never been any.
-    pub(crate) intents_stored: bool,
-    pub(crate) documents: Vec<(String, Vec<u8>)>,
-    pub(crate) senses: Senses,
-    pub(crate) store: StoreState,
-    pub(crate) hold: Hold,
-    pub(crate) refused: u64,
-    pub(crate) held: u64,
-    pub(crate) superseded: u64,
-    /// What the next call returns.
-    pub(crate) out: Vec<Effect>,
-    /// Another server has the store: nothing is decided any more.
-    pub(crate) stopped: bool,
-    /// Whether this server drives.
-    pub(crate) part: Part,
-    /// Ends of overrides that were announced; those that no longer stand are forgotten.
-    announced: BTreeSet<Override>,
-    pub(crate) cycled: Mono,
-    cycled_at: Wall,
-    pub(crate) cycles: u64,
-    dirty: bool,
-    numbers: u64,
+    rollouts: Rollouts,
+    senses: Senses,
+    asks: VecDeque<Waiting>,
+    out: Outbox,
 }
 
 impl Controller {
@@ -110,167 +52,273 @@ impl Controller {
         Self::default()
     }
 
+    /// One of several servers on one store: it follows until it is its turn to drive.
+    #[must_use]
+    pub fn among(me: Identity) -> Self {
+        let mut follower = Self { election: Election::among(me), ..Self::default() };
+        follower.out.journal.abandon();
+        follower
+    }
+
     /// Takes one input. Decides nothing yet: call [`Self::step`] once after all inputs that are ready.
     pub fn handle(&mut self, input: Input, now: Now) -> Vec<Effect> {
         match input {
             Input::Loaded(loaded) => self.load(*loaded, now),
             Input::Report(report) => {
-                if let Some(live) = &self.live {
-                    self.dirty |= self.reports.take(&live.fleet, report, now.mono) == Ok(true);
+                if let Some(live) = &self.current.live {
+                    self.schedule.dirty |= self.observed.reports.take(&live.fleet, report, now.mono) == Ok(true);
                 }
             }
-            Input::Cluster(update) => self.clusters.update(update, now.mono),
-            Input::Readings(readings) => self.read(&readings, now),
-            Input::Books(kept) => self.reopen(&kept),
+            Input::Cluster(update) => self.observed.clusters.update(update, now.mono),
+            Input::Readings(readings) => {
+                if let Some(fleet) = self.current.fleet() {
+                    self.schedule.dirty |= self.observed.read(fleet, &readings, now);
+                }
+            }
+            Input::Books(kept) => {
+                if let Some(fleet) = self.current.fleet() {
+                    self.observed.reopen(fleet, &kept);
+                }
+            }
             Input::Load(load) => self.load_report(None, &load, now.mono),
             Input::LoadElsewhere { server, at, load } => self.load_report(Some(&server), &load, at.min(now.mono)),
             Input::Ask { ticket, by, reason, ask } => {
                 let asker = Asker { ticket: Some(ticket), by, reason, asked: ask.noun() };
-                if let Some(denial) = self.not_here(now) {
-                    self.deny(&asker, denial);
-                    return std::mem::take(&mut self.out);
-                }
-                match self.no_ear() {
-                    Some(denial) if self.live.is_none() || self.stopped => self.deny(&asker, denial),
-                    Some(denial) => self.refuse(&asker, denial, now),
-                    None => self.asks.push_back(Waiting { asker, ask }),
-                }
+                self.enqueue(asker, ask, now);
             }
             Input::Refused { by, reason, asked, why } => {
-                self.note(now, &by, &reason, EventKind::Refused { asked, why });
+                self.out.note(now, &by, &reason, EventKind::Refused { asked, why });
             }
             Input::Joined { vantage } => {
-                self.note(now, vantage.as_str(), "", EventKind::ProberJoined { vantage: vantage.clone() });
+                self.out.note(now, vantage.as_str(), "", EventKind::ProberJoined { vantage: vantage.clone() });
             }
             Input::Noticed { by, reason, endpoint, lasting } => self.noticed(&by, &reason, &endpoint, lasting, now),
             Input::Found { about, finding, evidence } => {
-                self.note(now, "server", "", EventKind::FindingChanged { about, finding, stands: true, evidence });
+                self.out.note(now, "server", "", EventKind::FindingChanged { about, finding, stands: true, evidence });
             }
-            Input::Stored { number, answer } => self.stored(number, answer, now),
-            Input::Head { number, head } => self.head(number, &head, now),
+            Input::Stored { number, answer } => {
+                let result = self.committer.stored(number, answer, &mut self.asks, &mut self.out, now);
+                self.finish_write(result, now);
+            }
+            Input::Head { number, head } => {
+                let result = self.committer.head(number, &head, &mut self.out, now);
+                self.finish_write(result, now);
+            }
             Input::Nacked { node, resource_type, generation, words } => {
-                let version = format!("generation {generation}");
-                let tries = self.on_trial(&node);
-                let decision = tries.or_else(|| self.decisions.iter().find(|d| d.0 == generation).map(|d| d.1));
-                let said = format!("{resource_type}: {words}");
-                self.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
-                if tries.is_some() {
-                    self.said(Word::Refused, &said, now);
-                }
+                self.nacked(node, resource_type, generation, words, now);
             }
             Input::Members(heard) => {
                 let none = Fleet::default();
-                let fleet = self.live.as_ref().map_or(&none, |live| &*live.fleet);
-                self.dirty |= self.members.take(fleet, heard, now.mono);
+                let fleet = self.current.fleet().unwrap_or(&none);
+                self.schedule.dirty |= self.observed.members.take(fleet, heard, now.mono);
             }
-            Input::Progress { generation, acked, outstanding } => self.progress(generation, acked, &outstanding, now),
+            Input::Progress { generation, acked, outstanding } => {
+                self.decisions.progress(generation, acked, &outstanding, &mut self.out, now)
+            }
             Input::Trial { id, seen } => self.tried(id, seen, now),
             Input::Followed(loaded) => self.followed(*loaded, now),
-            Input::Driver { revision, driver } => self.heard_driver(revision, driver, now),
+            Input::Driver { revision, driver } => self.election.heard_driver(revision, driver, now),
             Input::Led(answer) => self.led(answer, now),
             Input::Looked(store) => self.looked(store),
             Input::Beaten { number, answer } => self.beaten(number, &answer, now),
             Input::Tick => {}
         }
-        std::mem::take(&mut self.out)
+        self.out.take()
     }
 
     /// Decides once on all that is known, and says what to do. While a write is under way it decides nothing.
     pub fn step(&mut self, now: Now) -> Vec<Effect> {
-        if self.live.is_some() && !self.stopped {
-            if self.due(now)
-                && let Some(live) = &self.live
+        if self.current.live.is_some() && !self.election.stopped {
+            if self.schedule.due(now)
+                && let Some(live) = &self.current.live
             {
-                self.clusters.expect(&live.fleet, now.mono);
-                self.demand.settle(&live.fleet, now.mono);
-                self.window.forget(now.mono);
-                self.window.learn(&self.state.blamed, now.mono);
+                self.observed.refresh(&live.fleet, &self.current.state.blamed, now.mono);
             }
-            self.play_part(now);
+            self.election.play_part(&self.observed.reports, &self.schedule, &mut self.out, now);
             self.keep_books(now);
             self.advance(now);
-            self.note_drains(now);
+            if let (Some(fleet), Some(plan)) = (self.current.fleet(), &self.decisions.published) {
+                self.observed.note_drains(fleet, plan, &self.current.intents, self.decisions.is_acknowledged(), now);
+            }
         }
-        std::mem::take(&mut self.out)
+        self.out.take()
     }
 
     /// When `step` should be called though nothing happens; none: only an input helps.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        self.live.as_ref().filter(|_| !self.stopped)?;
-        let next = match &self.pending {
-            Some(pending) => pending.again_at(self.beat()),
+        self.current.live.as_ref().filter(|_| !self.election.stopped)?;
+        let next = match &self.committer.pending {
+            Some(pending) => pending.again_at(self.schedule.beat()),
             // A question waits: the next step is due as soon as this one has ended.
-            None if !self.asks.is_empty() => self.cycled,
-            None => self.beat(),
+            None if !self.asks.is_empty() => self.schedule.cycled,
+            None => self.schedule.beat(),
         };
-        let weighs = self.weighs_at().map(|at| at.max(self.cycled));
-        [Some(next), self.part_due(), weighs].into_iter().flatten().min()
+        let weighs = self.weighs_at().map(|at| at.max(self.schedule.cycled));
+        [Some(next), self.election.part_due(), weighs].into_iter().flatten().min()
+    }
+
+    /// The picture for readers; none before the store is loaded.
+    #[must_use]
+    pub fn model(&self) -> Option<Model> {
+        let live = self.current.live.as_ref()?;
+        Some(Model {
+            fleet: Arc::clone(&live.fleet),
+            mask: Arc::clone(&live.mask),
+            plan: self.decisions.published.clone(),
+            generation: self.decisions.generation,
+            term: self.election.term,
+            drives: self.drives(),
+            driver: self.driver(),
+            state: Arc::clone(&self.current.state),
+            verdicts: Arc::clone(&self.senses.verdicts),
+            report: Arc::clone(&self.senses.report),
+            reports: Arc::new(self.observed.reports.newest.clone()),
+            at_edges: Arc::clone(&self.senses.at_edges),
+            pods: Arc::clone(&self.senses.pods),
+            economy: Arc::clone(&self.observed.economy),
+            loads: Arc::clone(&self.observed.loads),
+            intents: Arc::new(self.current.intents.clone()),
+            decision: self.decisions.last_decision.clone(),
+            rollout: self.rollouts.newest.clone(),
+            rollouts: self.rollouts.ended,
+            alarms: self.senses.alarms.clone(),
+            gaps: Arc::clone(&live.gaps),
+            cycled: self.schedule.cycled,
+            cycled_at: self.schedule.cycled_at,
+            cycles: self.schedule.cycles,
+            refused: self.decisions.refused,
+            held: self.committer.held,
+            superseded: self.decisions.superseded,
+            lost_members: self.observed.members.lost(&live.fleet),
+            unused: self.observed.reports.unused.clone(),
+            journal_dropped: self.out.journal.dropped,
+            store: self.committer.store.clone(),
+        })
+    }
+
+    /// The market and the books, without the cost of a whole [`crate::Model`].
+    #[must_use]
+    pub fn economy(&self) -> &Economy {
+        &self.observed.economy
+    }
+
+    /// Whether this server decides. One that follows serves, senses, and refuses what people ask.
+    #[must_use]
+    pub fn drives(&self) -> bool {
+        self.election.drives()
+    }
+
+    /// Who drives, as far as this server knew at its last cycle; none: nobody, or the only server of its store.
+    #[must_use]
+    pub fn driver(&self) -> Option<Driver> {
+        self.election.driver(&self.schedule)
+    }
+
+    fn context(&self) -> Context<'_> {
+        Context {
+            current: &self.current,
+            decisions: &self.decisions,
+            observed: &self.observed,
+            journal: &self.out.journal,
+        }
     }
 
     /// What an edge of `server` said at `at`; none: one of this server.
     fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadIn, at: Mono) {
-        let Some(live) = &self.live else { return };
-        let new = Arc::make_mut(&mut self.loads).take(server, load, at);
+        let Some(live) = &self.current.live else { return };
+        let new = Arc::make_mut(&mut self.observed.loads).take(server, load, at);
         if let (true, LoadIn::Reported { group, classes, .. }) = (new, load) {
-            self.demand.take(&self.names, group, classes, at);
+            self.observed.demand.take(&self.observed.names, group, classes, at);
             if !self.rollouts.speaks_of_trial(load, at) {
-                self.window.take(&live.fleet, &self.names, load, at);
+                self.observed.window.take(&live.fleet, &self.observed.names, load, at);
             }
         }
     }
 
-    /// The grace of a drain runs from the moment when no edge sends anything there, whether or not anybody looks.
-    fn note_drains(&mut self, now: Now) {
-        let (Some(live), Some(plan)) = (&self.live, &self.published) else { return };
-        let drains: Vec<(u64, bool)> =
-            self.intents.drains.iter().map(|d| (d.id, loads::weightless(&live.fleet, plan, d))).collect();
-        let acked = self.acked == self.generation;
-        if !self.loads.noted(&drains, acked, now.mono) {
-            Arc::make_mut(&mut self.loads).note(&drains, acked, now.mono);
+    /// Journals a rejected xDS resource, and rolls back the canary if its edge rejected it.
+    fn nacked(&mut self, node: String, resource_type: String, generation: u64, words: String, now: Now) {
+        let version = format!("generation {generation}");
+        let tries = self.rollouts.on_trial(&node);
+        let decision = tries.or_else(|| self.decisions.of_generation(generation));
+        let said = format!("{resource_type}: {words}");
+        self.out.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, words });
+        if tries.is_some() {
+            self.said(Word::Refused, &said, now);
         }
     }
 
-    fn beat(&self) -> Mono {
-        let beat = self.cycled + BEAT;
-        self.senses.wake.map_or(beat, |w| w.max(self.cycled + Millis(1)).min(beat))
+    fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
+        let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
+        let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
+        self.out.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
     }
 
-    pub(crate) fn due(&self, now: Now) -> bool {
-        self.dirty || self.beat() <= now.mono
+    /// When the next weighing is due; none: nothing is weighed, or a write is under way that may change what stands.
+    fn weighs_at(&self) -> Option<Mono> {
+        self.current.live.as_ref()?.fleet.economics.as_ref()?;
+        (self.current.state.plan.is_some() && self.committer.pending.is_none()).then_some(self.observed.economy.next)
+    }
+
+    /// Ends the notices that are over, and weighs if that is due.
+    fn keep_books(&mut self, now: Now) {
+        let Some(live) = self.current.live.clone() else { return };
+        self.schedule.dirty |= self.observed.expire_notices(&live.fleet, now);
+        let due = self.weighs_at().filter(|at| *at <= now.mono);
+        let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
+        let (view, tick) = (self.context().view(&self.current.intents, now), economics.tick);
+        let scene = Scene {
+            fleet: &live.fleet,
+            mask: &live.mask,
+            state: &self.current.state,
+            view: &view,
+            quotes: &[],
+            now: now.mono,
+        };
+        Arc::make_mut(&mut self.observed.economy).tick(scene, due, tick, now);
+        self.schedule.mark();
     }
 
     fn advance(&mut self, now: Now) {
         if !self.drives() {
-            self.leave_trial(now);
-            if self.due(now) {
+            self.rollouts.leave_trial(&mut self.out, now);
+            if self.schedule.due(now) {
                 self.sense(now);
             }
             return;
         }
-        let first = self.live.as_ref().filter(|_| self.state.plan.is_none() && self.asks.is_empty());
-        if self.pending.is_none() && first.is_some_and(|live| self.clusters.are_awaited(&live.fleet, now.mono)) {
-            if self.due(now) {
-                self.keep_edges(&self.view(&self.intents, now), false, now.mono);
-                self.unmark(now);
+        let first = self.current.live.as_ref().filter(|_| self.current.state.plan.is_none() && self.asks.is_empty());
+        if self.committer.pending.is_none()
+            && first.is_some_and(|live| self.observed.clusters.are_awaited(&live.fleet, now.mono))
+        {
+            if self.schedule.due(now) {
+                let view = self.context().view(&self.current.intents, now);
+                self.senses.keep_edges(&view, &mut self.observed.reports.accusers, false, now.mono);
+                self.schedule.unmark(now);
             }
             return;
         }
-        self.watch_trial(now);
-        if self.pending.is_some() {
-            return self.wait_for_store(now);
+        if let Some((word, how)) = self.rollouts.watch_trial(self.current.fleet(), now) {
+            self.said(word, &how, now);
         }
-        self.announce(now);
-        let waits = self.hold.ordinary(now) || self.rollouts.trial.is_some();
-        let expiry = if waits { None } else { self.expiry(now) };
-        if expiry.is_some() || self.due(now) {
+        if self.committer.pending.is_some() {
+            let due = self.schedule.due(now);
+            if self.committer.wait_for_store(due, &mut self.asks, &mut self.out, now) == NextStep::Observe {
+                self.sense(now);
+            }
+            return;
+        }
+        self.current.announce(&mut self.out, now);
+        let waits = self.committer.hold.ordinary(now) || self.rollouts.trial.is_some();
+        let expiry = if waits { None } else { overrides::expiry(&self.current, now) };
+        if expiry.is_some() || self.schedule.due(now) {
             // What is due goes first: no safety move waits behind what people ask.
             self.decide(expiry.unwrap_or_default(), now);
         } else if self.asks.is_empty() {
             self.flush(now);
         }
         // One question a step, because each plans anew; the next step comes at once.
-        if self.pending.is_none()
+        if self.committer.pending.is_none()
             && !self.give_to_all(now)
             && let Some(waiting) = self.asks.pop_front()
         {
@@ -278,15 +326,27 @@ impl Controller {
         }
     }
 
+    /// Queues a request, or rejects it at once.
+    fn enqueue(&mut self, asker: Asker, ask: Ask, now: Now) {
+        if let Some(denial) = self.election.not_here(&self.committer.store, now) {
+            return asker.deny(denial, &mut self.out);
+        }
+        match self.no_ear() {
+            Some(denial) if self.current.live.is_none() || self.election.stopped => asker.deny(denial, &mut self.out),
+            Some(denial) => self.refuse(&asker, denial, now),
+            None => self.asks.push_back(Waiting { asker, ask }),
+        }
+    }
+
     /// Why a question cannot even wait.
     fn no_ear(&self) -> Option<Denial> {
         let away = "look at the store in `status`, then try again";
-        if self.stopped {
+        if self.election.stopped {
             let why = "another server has written to this store: this one decides nothing any more";
             Some(Denial::new(DenialKind::Unavailable, why, "ask the other server"))
-        } else if self.live.is_none() {
+        } else if self.current.live.is_none() {
             Some(Denial::new(DenialKind::NotReady, "the store is not loaded yet", "try again in a moment"))
-        } else if self.pending.as_ref().is_some_and(Pending::in_doubt) {
+        } else if self.committer.pending.as_ref().is_some_and(Pending::in_doubt) {
             let why = "the store did not answer the last write, and it is not yet known whether it was kept";
             Some(Denial::new(DenialKind::Unavailable, why, away))
         } else if self.asks.len() >= ASKS_MAX {
@@ -297,174 +357,390 @@ impl Controller {
         }
     }
 
-    /// Sees to it that the next step runs a cycle.
-    pub(crate) fn mark(&mut self) {
-        self.dirty = true;
-    }
-
-    pub(crate) fn unmark(&mut self, now: Now) {
-        self.dirty = false;
-        (self.cycled, self.cycled_at) = (now.mono, now.wall);
-        self.cycles += 1;
-    }
-
-    pub(crate) fn number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
-    }
-
-    /// Puts an event in line for the journal and tells followers.
-    pub(crate) fn note(&mut self, now: Now, subject: &str, reason: &str, kind: EventKind) {
-        let told = self.journal.note(now, event(subject, reason, kind));
-        self.out.push(Effect::Tell(told));
-    }
-
-    /// The same of something that belongs to a decision.
-    pub(crate) fn note_of(&mut self, now: Now, subject: &str, decision: Option<u64>, kind: EventKind) {
-        let told = self.journal.note(now, Event { decision, ..event(subject, "", kind) });
-        self.out.push(Effect::Tell(told));
-    }
-
-    /// Remembers which decision a generation came of: what edges say names the generation.
-    pub(crate) fn remember(&mut self, generation: u64, decision: u64) {
-        self.decisions.push_back((generation, decision));
-        if self.decisions.len() > DECISIONS_MAX {
-            self.decisions.pop_front();
-        }
-    }
-
-    /// The view of this moment under the given intents.
-    pub(crate) fn view(&self, intents: &Intents, now: Now) -> View {
-        let (traffic, endpoints) = self.window.traffic(now.mono);
-        View {
-            reports: self.reports.newest.clone(),
-            measured_demand: self.economy.with_demand(self.demand.measured(), now.wall),
-            weighed: self.economy.weighed.clone(),
-            traffic,
-            endpoints,
-            lost_members: self
-                .live
-                .as_ref()
-                .map_or_else(Vec::new, |live| self.members.lost_for_good(&live.fleet, now.mono)),
-            held_receivers: Vec::new(),
-            pods: self.live.as_ref().map(|live| self.pod_view(&live.fleet, now)).unwrap_or_default(),
-            intents: intents.clone(),
-            wall: now.wall,
-        }
-    }
-
-    /// The observations that sizing needs.
-    fn pod_view(&self, fleet: &Fleet, now: Now) -> PodView {
-        if fleet.kubernetes.clusters.is_empty() {
-            return PodView::default();
-        }
-        let (plan_acknowledged, prices) = (self.acked == self.generation, self.economy.instance_prices.clone());
-        let mut view = PodView { plan_acknowledged, prices, ..self.clusters.view(fleet, now.mono) };
-        self.loads.describe_use(&self.names, now.mono, &mut view);
-        view
-    }
-
-    /// What time has ended, as a change to be written.
-    fn expiry(&self, now: Now) -> Option<Change> {
-        let live = self.live.as_ref()?;
-        let mut expired = self.intents.clone();
-        let ended = intents::expire(&mut expired, now.wall);
-        if ended.is_empty() {
-            return None;
-        }
-        let events = ended.events(&live.fleet);
-        Some(Change { intents: Some(expired), events, ..Change::default() })
-    }
-
-    /// Overrides that end within 15 minutes are announced once.
-    fn announce(&mut self, now: Now) {
-        let Some(live) = &self.live else { return };
-        let soon = intents::ending_soon(&live.fleet, &self.intents, now.wall);
-        let fresh: Vec<String> =
-            soon.iter().filter(|(which, _)| !self.announced.contains(which)).map(|(_, text)| text.clone()).collect();
-        self.announced = soon.into_iter().map(|(which, _)| which).collect();
-        for alarm in fresh {
-            self.note(now, "expiry", "", EventKind::AlarmRaised { alarm });
-        }
-    }
-
-    fn progress(&mut self, generation: u64, acked: u32, outstanding: &[String], now: Now) {
-        if generation != self.generation || !outstanding.is_empty() {
-            return;
-        }
-        self.acked = generation;
-        if acked == 0 {
-            return;
-        }
-        let Some(last) = self.last_decision.as_mut().filter(|l| l.acked.is_none()) else { return };
-        last.acked = Some(now.mono);
-        // One that another process made was acknowledged to that one, or never: there is nothing to measure.
-        let Some(made) = last.mono else { return };
-        let (id, after) = (last.id, now.mono.since(made));
-        let kind = EventKind::Acked {
-            node: format!("all {acked} edges"),
-            resource_type: "ADS".to_owned(),
-            version: format!("{after} after decision {id}"),
-            generation,
+    fn begin_ask(&mut self, Waiting { asker, ask }: Waiting, now: Now) {
+        let Some(live) = self.current.live.clone() else { return };
+        let cx = self.context();
+        let change = match ask {
+            Ask::Drain { place, service, lasting, grace, dry_run } => {
+                requests::ask_drain(cx, &live, &asker, (&place, service.as_deref()), (lasting, grace), dry_run, now)
+            }
+            Ask::Restore { place, service, dry_run } => {
+                requests::ask_restore(cx, &live, &asker, (&place, service.as_deref()), dry_run, now)
+            }
+            Ask::Automation { pause, safety, economic, lasting } => {
+                overrides::ask_automation(cx, &asker, pause, (safety, economic), lasting.map(|l| now.wall + l))
+            }
+            Ask::Invite { vantage, lasting } => {
+                requests::ask_invite(&live.fleet, &asker, &vantage, now.wall + lasting, &mut self.out, now)
+            }
+            Ask::ProviderApi { provider, trouble, lasting } => {
+                overrides::ask_provider_api(cx, &live, &asker, &provider, trouble, (lasting, now.wall))
+            }
+            Ask::Database { database, order } => Ok(requests::ask_database(cx, &asker, database, order)),
+            Ask::Ramp(ramp) => Ok(overrides::ask_ramp(cx, &asker, ramp, now)),
+            Ask::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run } => {
+                let how = Reload { from, removals, yes_remove, accept_gap, changes, first, dry_run };
+                reload::ask_reload(cx, &self.rollouts, &live, &asker, *candidate, how, now)
+            }
+            Ask::Withdraw { id } => self.rollouts.ask_withdraw(&asker, id, &mut self.out, now),
         };
-        self.out.push(Effect::Acked { decision: id, after });
-        self.note_of(now, "edges", Some(id), kind);
+        match change {
+            Ok(Asked::Told(answer)) => asker.grant(answer, &mut self.out),
+            Ok(Asked::Changes(change, answer)) => self.decide(Change { asked: Some((asker, answer)), ..*change }, now),
+            Ok(Asked::Tries(tries, answer)) => {
+                let (passed, change) = *tries;
+                match transaction::try_first(self.context(), self.election.term, &live, passed, &change, &asker, now) {
+                    Ok(mut transaction) => {
+                        transaction.pending.asked = Some((asker, answer));
+                        self.send(transaction, now);
+                    }
+                    Err(denial) => self.refuse(&asker, denial, now),
+                }
+            }
+            Err(denial) => self.refuse(&asker, denial, now),
+        }
+    }
+
+    /// Rejects a request. A canary's promotion has no caller to answer, so the canary is rolled back instead.
+    fn refuse(&mut self, asker: &Asker, denial: Denial, now: Now) {
+        if asker.ticket.is_none() {
+            return self.said(Word::Declined, &denial.describe(), now);
+        }
+        asker.refuse(denial, &mut self.out, now);
+    }
+
+    /// Rejects the request of an abandoned write and all queued requests.
+    fn deny_all(&mut self, pending: Option<Pending>, denial: &Denial) {
+        let askers = pending.and_then(|p| p.asked).map(|(asker, _)| asker).into_iter();
+        for asker in askers.chain(self.asks.drain(..).map(|w| w.asker)) {
+            asker.deny(denial.clone(), &mut self.out);
+        }
+    }
+
+    fn tried(&mut self, id: u64, seen: Tried, now: Now) {
+        if let Some((word, how)) = self.rollouts.tried(id, seen) {
+            self.said(word, &how, now);
+        }
+    }
+
+    /// Reports an event to the canary, unless its promotion is being written.
+    fn said(&mut self, word: Word, how: &str, now: Now) {
+        // On its way to all: only the answer to that counts.
+        let given = self.committer.pending.as_ref().is_some_and(|p| p.turn.is_some());
+        if given && word != Word::Declined {
+            return;
+        }
+        self.rollouts.said(word, how, &mut self.out, now);
+    }
+
+    /// Gives all edges what one has tried for long enough. True: it is on its way.
+    fn give_to_all(&mut self, now: Now) -> bool {
+        let Some(change) = reload::promotion(self.context(), &self.rollouts, now) else { return false };
+        self.decide(change, now);
+        true
+    }
+
+    /// One cycle under the change; writes whatever came of it.
+    fn decide(&mut self, change: Change, now: Now) {
+        let Some(old) = self.current.live.clone() else { return };
+        let (input, live) = self.context().cycle_input(&old, &change, now);
+        self.senses.keep_edges(&input.view, &mut self.observed.reports.accusers, change.turn.is_some(), now.mono);
+        // Made again where it is refused, which is rare: a copy would cost every cycle.
+        let cycle = || tidegate_planner::cycle(&input);
+        self.schedule.unmark(now);
+        let output = match tidegate_planner::authorize(&input, cycle()) {
+            Ok(authorized) => authorized.into_inner(),
+            Err(refusal) => return self.not_authorised(change, &input, cycle(), refusal.to_string(), now),
+        };
+        let Urgency { moved, urgent, safety } = Urgency::of(&input, &output, &change, &self.decisions);
+        // What nobody asked for and is not urgent waits for the seconds of a trial: it would end it.
+        let can_wait = !urgent && change.intents.is_none() && self.rollouts.trial.is_some();
+        if moved && change.asked.is_none() && (can_wait || self.committer.hold.holds(safety, now)) {
+            // Or the store has just refused such a write: verdicts go on, the weights wait. Counted when it is refused.
+            return self.adopt(standing(&input, output), now);
+        }
+        if !moved && change.intents.is_none() {
+            self.adopt(output, now);
+            return self.flush(now);
+        }
+        self.write(change, Outcome { live, input, output, moved, safety, tries: None }, now);
+    }
+
+    /// The linter found a fault: a request is refused whole, else the standing plan goes on, with an alarm.
+    fn not_authorised(&mut self, change: Change, input: &CycleInput, output: CycleOutput, fault: String, now: Now) {
+        self.decisions.refused += 1;
+        if let Some((asker, _)) = change.asked {
+            self.schedule.mark();
+            let lift =
+                "nothing was changed; ask for less at a time, and report this: the planner and its checker disagree";
+            return self.refuse(&asker, Denial::new(DenialKind::Checker, fault, lift), now);
+        }
+        let mut still = standing(input, output);
+        still.report.alarms.push(Alarm::PlanRefused { fault });
+        still.report.alarms.sort();
+        self.adopt(still, now);
+        self.flush(now);
+    }
+
+    /// Judges without moving: a write is under way and nothing can be kept.
+    fn sense(&mut self, now: Now) {
+        let Some(live) = self.current.live.clone() else { return };
+        let (input, _) = self.context().cycle_input(&live, &Change::default(), now);
+        self.senses.keep_edges(&input.view, &mut self.observed.reports.accusers, false, now.mono);
+        let output = tidegate_planner::cycle(&input);
+        self.schedule.unmark(now);
+        self.adopt(standing(&input, output), now);
+    }
+
+    /// Makes a cycle's output the current state.
+    fn adopt(&mut self, output: CycleOutput, now: Now) {
+        // The first decision that is made with this verdict known: the one that has just been kept, or the next.
+        let decision = self.decisions.decision_id
+            + 1
+            + u64::from(self.committer.pending.as_ref().is_some_and(|p| p.decision.is_some()));
+        self.schedule.wake = output.wake;
+        self.senses.adopt(output, &mut self.current, &self.observed.reports.accusers, decision, &mut self.out, now);
+    }
+
+    fn write(&mut self, change: Change, outcome: Outcome, now: Now) {
+        let by_trial = change.asked.as_ref().is_some_and(|(asker, _)| asker.ticket.is_none());
+        if outcome.moved && !by_trial && self.rollouts.trial.is_some() {
+            // Before its record: to be served as all others are needs none, and the row then goes with this write.
+            let why = summary(&outcome.live, outcome.input.state.plan.as_ref(), &outcome.output);
+            self.said(Word::Overtaken, &why, now);
+        }
+        match transaction::prepare(self.context(), self.election.term, change, outcome, now) {
+            Ok(transaction) => self.send(transaction, now),
+            Err(failure) => {
+                let EncodeFailure { error, asked, outcome: Outcome { input, output, .. } } = *failure;
+                self.committer.hold_all(now);
+                let (change, fault) =
+                    (Change { asked, ..Change::default() }, format!("it cannot be recorded: {error}"));
+                self.not_authorised(change, &input, output, fault, now);
+            }
+        }
+    }
+
+    /// Writes waiting events when nothing else is to be written.
+    fn flush(&mut self, now: Now) {
+        if self.out.journal.is_empty() || self.committer.pending.is_some() || self.committer.hold.ordinary(now) {
+            return;
+        }
+        let draft = self.out.journal.draft(now, Vec::new());
+        self.send(Transaction { draft, bodies: Bodies::default(), pending: Pending::of_events() }, now);
+    }
+
+    /// Adds the unsaved rollout rows to a transaction and sends it to the store.
+    fn send(&mut self, mut transaction: Transaction, now: Now) {
+        let Pending { rows, documents, .. } = &mut transaction.pending;
+        let rows = self.rollouts.config_rows(rows, *documents, self.context(), now);
+        self.committer.send(transaction, rows, &self.election, &mut self.out, now);
+    }
+
+    /// Acts on the outcome of a write.
+    fn finish_write(&mut self, result: Option<WriteResult>, now: Now) {
+        let Some(result) = result else { return };
+        match result {
+            WriteResult::Committed(pending) => self.kept(pending, now),
+            WriteResult::Conflict(pending) => self.lost(pending, now),
+            WriteResult::Rejected(Some((asker, denial))) => self.refuse(&asker, denial, now),
+            WriteResult::Rejected(None) | WriteResult::Unknown => {}
+        }
+        self.schedule.mark();
+    }
+
+    /// The write is durable: now it is true.
+    fn kept(&mut self, pending: Pending, now: Now) {
+        self.out.journal.kept(pending.end);
+        self.current.documents_stored |= pending.documents;
+        self.rollouts.kept(&pending.rows);
+        self.out.extend(pending.told.into_iter().map(Effect::Tell));
+        let newer = pending.sensed && pending.turn.is_none();
+        if let Some(Turn { live: new, documents }) = pending.turn {
+            self.current.documents = documents;
+            self.turn(&new);
+            // What is published next is for all, the edge on trial included.
+            self.rollouts.trial = None;
+            self.rollouts.ended.0 += 1;
+        }
+        if let Some(intents) = pending.intents {
+            (self.current.intents, self.current.intents_stored) = (intents, true);
+        }
+        if let (Some(trial), Some(decision)) = (pending.trial, &pending.decision) {
+            let (sequence, fleet) = (pending.end.sequence, self.current.fleet());
+            (self.decisions.decision_id, self.decisions.last_decision_sequence) = (decision.id, sequence);
+            self.rollouts.begin_trial(*trial, (decision, sequence), fleet, &self.observed.window, &mut self.out, now);
+        }
+        if let Some(output) = pending.output {
+            let plan = output.state.plan.clone();
+            let (state, wake) = (&self.current.state, self.schedule.wake);
+            self.adopt(if newer { self.senses.under_newer_senses(output, state, wake) } else { output }, now);
+            if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
+                Arc::make_mut(&mut self.observed.loads).set(&live.fleet, &plan);
+                let (fleet, written) = (Arc::clone(&live.fleet), (pending.end.sequence, pending.cycled));
+                self.decisions.committed(&decision, fleet, Arc::new(plan), written, &mut self.out, now);
+            }
+        }
+        if let Some((asker, answer)) = pending.asked {
+            asker.grant(answer, &mut self.out);
+        }
+    }
+
+    /// Another server has written: this one follows it, or, where it had the store alone, stops for good.
+    fn lost(&mut self, pending: Pending, now: Now) {
+        if !self.election.is_alone() {
+            return self.step_down(Some(pending), now);
+        }
+        let why = "another server has written to this store: this one has lost its term and stops deciding";
+        self.election.stopped = true;
+        self.deny_all(Some(pending), &Denial::new(DenialKind::Unavailable, why, "ask the other server"));
+        self.out.push(Effect::Stop { why: why.to_owned() });
     }
 
     fn load(&mut self, loaded: Loaded, now: Now) {
-        if self.live.is_some() {
+        if self.current.live.is_some() {
             return;
         }
         let (term, version) = (loaded.term, loaded.version.clone());
         let gone = self.stand(loaded, now);
-        self.note(now, "server", "", EventKind::Started { version });
-        if matches!(self.part, Part::Alone) {
+        self.out.note(now, "server", "", EventKind::Started { version });
+        if self.election.is_alone() {
             self.take_term("server", term + 1, &gone, now);
         }
-        self.mark();
+        self.schedule.mark();
     }
 
-    /// The picture for readers; none before the store is loaded.
-    #[must_use]
-    pub fn model(&self) -> Option<Model> {
-        let live = self.live.as_ref()?;
-        Some(Model {
-            fleet: Arc::clone(&live.fleet),
-            mask: Arc::clone(&live.mask),
-            plan: self.published.clone(),
-            generation: self.generation,
-            term: self.term,
-            drives: self.drives(),
-            driver: self.driver(),
-            state: Arc::clone(&self.state),
-            verdicts: Arc::clone(&self.senses.verdicts),
-            report: Arc::clone(&self.senses.report),
-            reports: Arc::new(self.reports.newest.clone()),
-            at_edges: Arc::clone(&self.senses.at_edges),
-            pods: Arc::clone(&self.senses.pods),
-            economy: Arc::clone(&self.economy),
-            loads: Arc::clone(&self.loads),
-            intents: Arc::new(self.intents.clone()),
-            decision: self.last_decision.clone(),
-            rollout: self.rollouts.newest.clone(),
-            rollouts: self.rollouts.ended,
-            alarms: self.senses.alarms.clone(),
-            gaps: Arc::clone(&live.gaps),
-            cycled: self.cycled,
-            cycled_at: self.cycled_at,
-            cycles: self.cycles,
-            refused: self.refused,
-            held: self.held,
-            superseded: self.superseded,
-            lost_members: self.members.lost(&live.fleet),
-            unused: self.reports.unused.clone(),
-            journal_dropped: self.journal.dropped,
-            store: self.store.clone(),
-        })
+    /// Another server wrote. Whoever drives knows its own writes, and is told by the store where somebody else's came first.
+    fn followed(&mut self, loaded: Loaded, now: Now) {
+        let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
+        if self.current.live.is_none() || self.drives() || older {
+            return;
+        }
+        self.stand(loaded, now);
+        self.schedule.mark();
     }
-}
 
-/// The event of `kind` that `subject` caused.
-pub(crate) fn event(subject: &str, reason: &str, kind: EventKind) -> Event {
-    Event { subject: Subject(subject.to_owned()), reason: reason.to_owned(), kind, decision: None }
+    /// How the store looks to one that follows; whoever drives knows it by its writes and beats.
+    fn looked(&mut self, store: StoreState) {
+        if !self.drives() {
+            self.committer.store = store;
+        }
+    }
+
+    /// Loads the stored state and starts a term after winning an election.
+    fn led(&mut self, answer: Led, now: Now) {
+        let Some(Takeover { who, term, loaded }) = self.election.led(answer, self.decisions.generation, now) else {
+            return;
+        };
+        let bare = loaded.committed.is_none();
+        let gone = self.stand(*loaded, now);
+        if bare {
+            // An empty store knows nothing of what edges were told: the next cycle writes all of it, and what people asked for.
+            self.decisions.published = None;
+        }
+        self.take_term(&who, term, &gone, now);
+        self.senses.anew = true;
+        // What moved last settles anew: nobody saw it meanwhile. A safety move is not held back.
+        let all = vec![Some(now.mono); self.current.state.moved.len()];
+        let state = Arc::make_mut(&mut self.current.state);
+        (state.moved, state.forced) = (all.clone(), all);
+        self.schedule.mark();
+    }
+
+    /// The journal is this server's from now on.
+    fn take_term(&mut self, who: &str, term: u64, gone: &[u64], now: Now) {
+        self.election.term = term;
+        self.election.observe_term(term);
+        self.out.journal.elsewhere = false;
+        self.out.note(now, who, "", EventKind::TermTaken { term });
+        self.rollouts.take_back_orphan(&mut self.out, now);
+        for id in gone {
+            let alarm = format!("drain #{id} has ended: the fleet no longer has its place");
+            self.out.note(now, "server", "", EventKind::AlarmRaised { alarm });
+        }
+    }
+
+    /// The answer to a beat. A driver that has nothing to write learns from it how its store does.
+    fn beaten(&mut self, number: u64, answer: &Stored, now: Now) {
+        if !self.election.beaten(number, answer) {
+            return;
+        }
+        match answer {
+            Stored::Lost => self.step_down(None, now),
+            Stored::Done { .. } | Stored::Full { .. } | Stored::Unavailable { .. } => self.committer.beaten(answer),
+        }
+    }
+
+    /// Another server drives: this one follows from now on, and reads anew what stands.
+    fn step_down(&mut self, pending: Option<Pending>, now: Now) {
+        if !self.election.step_down(now) {
+            return;
+        }
+        // What was wrong with its writes is the driver's matter now.
+        self.committer.store = StoreState::Well;
+        let pending = pending.or_else(|| self.committer.pending.take());
+        // Whoever drives now takes it back, and puts that on record.
+        self.rollouts.end_trial(&mut self.out, now);
+        self.rollouts.forget();
+        self.out.journal.abandon();
+        let why = "another server has taken over before this was recorded";
+        self.deny_all(pending, &Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"));
+        self.out.push(Effect::Follow);
+        self.schedule.mark();
+    }
+
+    /// Takes what the store holds, and publishes its plan where that is news. Returns the drains whose place is gone.
+    fn stand(&mut self, loaded: Loaded, now: Now) -> Vec<u64> {
+        let Loaded { end_revision, end, committed, fleet_then, decision_sequence, decision, rollout, trial, .. } =
+            loaded;
+        self.election.observe_term(loaded.term);
+        self.committer.end_revision = end_revision;
+        self.out.journal.end = end;
+        let tried = recovery::restore_decision(&mut self.decisions, decision, decision_sequence, rollout.as_ref());
+        self.rollouts.newest = rollout;
+        let (fleet, mask) = recovery::configuration(&mut self.current, loaded.candidate, loaded.documents);
+        let old = self.current.live.as_ref().map(|live| Arc::clone(&live.fleet));
+        let stays = self.current.live.as_ref().is_some_and(|l| l.fleet.revision == fleet.revision && l.mask == mask);
+        if !stays {
+            let gaps = Arc::new(tidegate_planner::gaps(&fleet, &mask));
+            self.turn(&Live { fleet: Arc::clone(&fleet), mask, gaps });
+        }
+        let (has_plan, generation) = (committed.is_some(), self.decisions.generation);
+        let gone = recovery::restore_intents(&mut self.current, loaded.intents, &fleet, has_plan, generation);
+        let sensed = match &old {
+            Some(old) if old.revision != fleet.revision => {
+                tidegate_planner::carry_over(old, &self.current.state, &fleet)
+            }
+            Some(_) | None => (*self.current.state).clone(),
+        };
+        let Some(committed) = committed else {
+            self.current.state = Arc::new(sensed);
+            return gone;
+        };
+        let news = self.decisions.published.is_none() || committed.generation != self.decisions.generation || !stays;
+        let decision = committed.decision;
+        (self.decisions.generation, self.decisions.decision_id) = (committed.generation, decision.max(tried));
+        self.decisions.remember(committed.generation, decision);
+        let plan = recovery::restore_plan(&mut self.current, sensed, committed, fleet_then.as_ref(), &fleet, now);
+        if let Some(plan) = plan.filter(|_| news).cloned() {
+            // What stood before stands again at once: edges that ask must find the last good plan, not wait for news.
+            let plan = Arc::new(plan);
+            self.decisions.published = Some(Arc::clone(&plan));
+            Arc::make_mut(&mut self.observed.loads).set(&fleet, &plan);
+            self.out.push(Effect::Publish { fleet, plan, generation: self.decisions.generation, decision });
+        }
+        let trial = trial.filter(|_| !self.drives());
+        self.rollouts.follow_trial(trial, self.current.fleet(), &mut self.out, now);
+        gone
+    }
+
+    /// Another fleet or mask stands from now on; what was learned under the one before goes along.
+    fn turn(&mut self, new: &Live) {
+        self.out.push(Effect::Targets(Arc::clone(&new.fleet)));
+        let old = self.current.live.replace(new.clone());
+        self.observed.turn(old.as_ref().map(|old| &*old.fleet), &new.fleet);
+        if let Some(old) = old {
+            self.senses.turn(&old.fleet, &new.fleet);
+        }
+    }
 }

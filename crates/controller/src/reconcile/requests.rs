@@ -1,0 +1,175 @@
+//! What people ask: resolved against the fleet, judged by the kernel, recorded, then answered.
+
+use crate::protocol::effect::{Answer, Denial, DenialKind};
+use crate::protocol::input::Now;
+use crate::state::change::{Asked, Asker};
+use crate::state::context::Context;
+use crate::state::current::Live;
+use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
+use crate::storage::journal::{clip, event};
+use crate::storage::outbox::Outbox;
+use std::sync::Arc;
+use tidegate_domain::{Drain, Fleet, Millis, Subject, Wall};
+use tidegate_planner::{DrainPreview, DrainRefusal};
+use tidegate_store::record::{EventKind, Place};
+
+pub(crate) fn ask_drain(
+    cx: Context,
+    live: &Live,
+    asker: &Asker,
+    (place, service): (&str, Option<&str>),
+    (lasting, grace): (Option<Millis>, Millis),
+    dry_run: bool,
+    now: Now,
+) -> Result<Asked, Denial> {
+    let scope = intents::scope(&live.fleet, place)?;
+    let service = intents::service(&live.fleet, service)?;
+    let same = cx.current.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
+    if let Some(same) = same.filter(|d| d.until.is_none() && lasting.is_none()) {
+        let (id, by, why) = (same.id, &same.by.0, &same.reason);
+        let sentence = format!("drain #{id} of {} stands already (by {by}: {why})", place);
+        return Ok(Asked::Told(Answer { id, ..Answer::unchanged(vec![sentence]) }));
+    }
+    if same.is_none() && cx.current.intents.drains.len() >= intents::DRAINS_MAX {
+        let why = format!("{} drains stand already", intents::DRAINS_MAX);
+        return Err(Denial::new(DenialKind::TooMany, why, "restore a place, or drain a provider as a whole"));
+    }
+    let until = lasting.map(|l| now.wall + l);
+    let drain = Drain {
+        // The end rises with every drain that is kept: no id is given twice.
+        id: same.map_or(cx.journal.end.sequence + 1, |d| d.id),
+        scope,
+        service,
+        until,
+        grace,
+        reason: clip(&asker.reason, REASON_MAX),
+        by: Subject(clip(&asker.by, SUBJECT_MAX)),
+        at: same.map_or(now.wall, |d| d.at),
+    };
+    let view = cx.view(&cx.current.intents, now);
+    let preview = tidegate_planner::drain_check(&live.fleet, &live.mask, &cx.current.state, &view, &drain, now.mono)
+        .map_err(|refusal| unsafe_drain(&refusal))?;
+    let mut sentences = steps(&preview, &live.fleet, place);
+    if same.is_some() {
+        sentences.insert(0, prolonged(&drain, place, now.wall));
+    }
+    let plans = cx.decisions.published.clone().map(|now| (now, Arc::new(preview.plan)));
+    if dry_run {
+        return Ok(Asked::Told(Answer { plans, ..Answer::unchanged(sentences) }));
+    }
+    let place = named(place)?;
+    let of = service.map(|s| live.fleet.services[s.at()].name.clone());
+    let kind = EventKind::DrainRequested { id: drain.id, place, service: of, until };
+    let mut intents = cx.current.intents.clone();
+    intents.restores.retain(|r| r.scope != scope || r.service != service);
+    intents.drains.retain(|d| d.id != drain.id);
+    let answer = Answer { id: drain.id, sentences, plans, changed: true };
+    intents.drains.push(drain);
+    intents.drains.sort_by_key(|d| d.id);
+    let events = vec![event(&asker.by, &asker.reason, kind)];
+    Ok(Asked::set_intents(intents, events, answer))
+}
+
+/// Nothing of the plan changes: it is put on record, and the shell makes the token.
+pub(crate) fn ask_invite(
+    fleet: &Fleet,
+    asker: &Asker,
+    vantage: &str,
+    until: Wall,
+    out: &mut Outbox,
+    now: Now,
+) -> Result<Asked, Denial> {
+    let found = fleet.vantages.iter().find(|v| v.name.as_str() == vantage).map(|v| v.name.clone());
+    let Some(vantage) = found else {
+        let known: Vec<&str> = fleet.vantages.iter().map(|v| v.name.as_str()).collect();
+        let lift = format!("name one of: {}; a new one is added to the configuration first", known.join(", "));
+        return Err(Denial::new(DenialKind::NotFound, format!("the fleet has no vantage `{vantage}`"), lift));
+    };
+    let sentence = format!("the token lets one prober in as {vantage}, once");
+    out.note(now, &asker.by, &asker.reason, EventKind::ProberInvited { vantage, until });
+    Ok(Asked::Told(Answer::applied(0, vec![sentence])))
+}
+
+pub(crate) fn ask_restore(
+    cx: Context,
+    live: &Live,
+    asker: &Asker,
+    (place, service): (&str, Option<&str>),
+    dry_run: bool,
+    now: Now,
+) -> Result<Asked, Denial> {
+    let scope = intents::scope(&live.fleet, place)?;
+    let service = intents::service(&live.fleet, service)?;
+    if let Some(wider) = intents::wider(&live.fleet, &cx.current.intents.drains, scope, service) {
+        let whole = intents::place(&live.fleet, wider.scope);
+        let why = format!("{place} stays drained by drain #{} of {whole}, which covers more", wider.id);
+        let of = if wider.service.is_none() { "all its services" } else { "that service" };
+        return Err(Denial::new(
+            DenialKind::Covered,
+            why,
+            format!("restore {whole} for {of}, then drain the rest anew"),
+        ));
+    }
+    let mut intents = cx.current.intents.clone();
+    let ended = intents::restore(&live.fleet, &mut intents, scope, service, now.wall);
+    let mut sentences: Vec<String> = ended
+        .iter()
+        .map(|d| {
+            let of = intents::place(&live.fleet, d.scope);
+            format!("drain #{} of {of} ends ({}: {})", d.id, d.by.0, d.reason)
+        })
+        .collect();
+    if ended.is_empty() {
+        sentences.push(format!("no drain of {place} stands"));
+    }
+    let leave = "may fill again once it is healthy, by the slow ramp, without waiting for minimum residency";
+    sentences.push(format!("{place} {leave}"));
+    if dry_run {
+        return Ok(Asked::Told(Answer::unchanged(sentences)));
+    }
+    let of = service.map(|s| live.fleet.services[s.at()].name.clone());
+    let events = vec![event(&asker.by, &asker.reason, EventKind::Restored { place: named(place)?, service: of })];
+    let answer = Answer::applied(0, sentences);
+    Ok(Asked::set_intents(intents, events, answer))
+}
+
+/// Journals a database command; the caller forwards it once it is stored.
+pub(crate) fn ask_database(cx: Context, asker: &Asker, database: String, order: String) -> Asked {
+    let events = vec![event(&asker.by, &asker.reason, EventKind::DatabaseOrdered { database, order })];
+    // With the intents as they are: only a change of these is answered after its write.
+    Asked::set_intents(cx.current.intents.clone(), events, Answer::unchanged(Vec::new()))
+}
+
+fn named(place: &str) -> Result<Place, Denial> {
+    Place::new(place).map_err(|e| Denial::new(DenialKind::BadRequest, e.to_string(), "name a provider or a region"))
+}
+
+fn prolonged(drain: &Drain, place: &str, now: Wall) -> String {
+    match drain.until {
+        Some(until) => format!("drain #{} of {place} stands already; it now ends in {}", drain.id, until - now),
+        None => format!("drain #{} of {place} stands already; it now lasts until restored", drain.id),
+    }
+}
+
+/// The refusal, and after its semicolon what would lift it.
+fn unsafe_drain(refusal: &DrainRefusal) -> Denial {
+    let words = refusal.to_string();
+    let (why, lift) = words.rsplit_once("; ").unwrap_or((&words, ""));
+    Denial::new(DenialKind::Unsafe, why, lift)
+}
+
+/// The steps of a drain in sentences.
+fn steps(preview: &DrainPreview, fleet: &Fleet, place: &str) -> Vec<String> {
+    if preview.steps.is_empty() {
+        return vec![format!("{place} carries nothing now; the drain keeps it so")];
+    }
+    let mut sentences = Vec::new();
+    for (number, step) in preview.steps.iter().enumerate() {
+        let mut classes: Vec<String> = Vec::new();
+        for m in &step.moves {
+            classes.push(format!("{} at {} {}", fleet.class_name(m.class), fleet.groups[m.group.at()].name, m.share));
+        }
+        sentences.push(format!("step {} after {}: {}", number + 1, step.after, classes.join(", ")));
+    }
+    sentences
+}

@@ -1,0 +1,7 @@
+//! The layout of the store: keys, the journal, and the functions that read and write them.
+
+pub mod history;
+pub(crate) mod journal;
+pub mod keys;
+pub(crate) mod outbox;
+pub mod persist;
