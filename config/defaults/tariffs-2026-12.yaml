@@ -1,10 +1,10 @@
-# List prices in US dollars for the US and Europe; Asia, Oceania and South America are dearer. A fleet takes this table by
-# `tariffs: 2026-12`, and puts rows of its own over it by documents of the same form.
+# List prices in US dollars for the US and Europe; Asia, Oceania and South America cost more. A fleet selects this table
+# with `tariffs: 2026-12`, and can override rows with documents of the same form.
 #
-# Five rows follow a copy of the provider's page of that date. Every other is `unverified`: it comes from third parties'
-# comparisons or from memory, `source` is where to check it, and `date` is that of the comparison or of this table.
+# Five rows match a copy of the provider's page from that date. The others are `unverified`: they come from third-party
+# comparisons or from memory, `source` is where to check them, and `date` is that of the comparison or of this table.
 #
-# The prices in this file never change: newer ones get a file with another name.
+# The prices in this file never change. Newer prices go in a new file.
 ---
 apiVersion: tidegate/v1
 kind: Tariff

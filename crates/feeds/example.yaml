@@ -1,4 +1,4 @@
-# A server's feeds and history: docs/signals.md. Paths count from this file; keys have mode 600.
+# A server's feeds and history: see docs/reference/feeds.md. Paths are relative to this file. Key files need mode 600.
 apiVersion: tidegate/v1
 kind: Signals
 name: production
@@ -23,7 +23,7 @@ spec:
       keyFile: gcp-prices.key
       subjects:
         - { region: gcp/europe-west4, sku: N2 Instance, cores: 2, gib: 8 }
-    # For marginal carbon take `kind: watttime` instead, never both.
+    # For marginal carbon, use `kind: watttime` instead. Never use both.
     - kind: electricity-maps
       keyFile: electricity-maps.key
       method: average-lifecycle
@@ -32,7 +32,8 @@ spec:
         - { region: aws/eu-central-1, grid: DE }
         - { region: azure/westeurope, grid: NL }
         - { region: gcp/europe-west4, grid: NL }
-    # A metadata service answers its own machine only: `url` is a relay there, of the two paths alone.
+    # A metadata service is reachable only from its own instance, so `url` is a relay there that exposes only the two
+    # paths.
     - kind: azure-notices
       subjects:
         - { endpoint: 10.2.0.7, url: "http://10.2.0.7:8169" }

@@ -1,11 +1,11 @@
-# An Alertmanager for Tidegate's alerts: those of Prometheus (../prometheus/alerts.yml), and those that each server tells by itself
-# where it is started with --alertmanager. `amtool check-config alertmanager.yml` checks it.
+# Alertmanager configuration for Tidegate. Alerts come from Prometheus (../prometheus/alerts.yml) and directly from
+# servers started with --alertmanager. Validate with `amtool check-config alertmanager.yml`.
 #
-# Put the addresses of your own receivers in: whoever wakes people, and where tickets go. Each is sent JSON with the annotations
-# `summary`, `description` and `runbook` of every alert.
+# Fill in your own paging and ticket receivers. Each receives JSON with every alert's `summary`, `description` and
+# `runbook` annotations.
 route:
   receiver: tickets
-  # One message for what several servers and Prometheus say of one thing.
+  # Group duplicate alerts from several servers and Prometheus into one notification.
   group_by: [alertname, provider]
   group_wait: 5s
   group_interval: 1m
@@ -16,7 +16,7 @@ route:
       repeat_interval: 1h
 
 inhibit_rules:
-  # A dead provider stands for its regions.
+  # A provider outage inhibits the alerts for its regions.
   - source_matchers: [alertname="TidegateProviderDown"]
     target_matchers: [alertname="TidegateRegionDown"]
     equal: [provider]

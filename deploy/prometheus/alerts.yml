@@ -1,6 +1,6 @@
 # Alert rules for Tidegate. `promtool check rules alerts.yml` and `promtool test rules alerts_test.yml` check them.
 #
-# severity: page wakes a person; ticket waits for the morning. `runbook` is a path in the Tidegate repository.
+# severity: page needs an immediate response; ticket can wait until morning. `runbook` is a path in the Tidegate repository.
 # Every metric here is exported by `xds-server` (/metrics of the operator API), `health-prober` (--metrics) or
 # `edge-proxy` (--admin).
 groups:
@@ -12,171 +12,171 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} has run no cycle for {{ $value | humanizeDuration }}"
-          description: Nothing is decided there. Edges keep what they have.
+          description: This server is making no decisions. Edges keep their current configuration.
           runbook: docs/runbooks/control-plane-dead.md
       - alert: TidegateNoServer
         expr: absent(tidegate_last_cycle_timestamp_seconds)
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: No Tidegate server is scraped
-          description: Nothing is decided. Edges keep what they have.
+          summary: No Tidegate server is being scraped
+          description: No decisions are being made. Edges keep their current configuration.
           runbook: docs/runbooks/control-plane-dead.md
       - alert: TidegateNoDriver
         expr: max(tidegate_drives) == 0
         for: 10s
         labels: { severity: page }
         annotations:
-          summary: None of the Tidegate servers drives
-          description: The committed plan is served and nothing is decided. Another server should have taken over by now.
+          summary: No Tidegate server is the leader
+          description: The committed plan is still served, but no decisions are being made. Another server should have taken over by now.
           runbook: docs/runbooks/no-driver.md
       - alert: TidegateServerUnheard
         expr: tidegate_servers_unheard > 0
         for: 30s
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} does not hear {{ $value }} other servers"
-          description: What their edges see is not known there. A drain waits for its whole grace.
+          summary: "{{ $labels.instance }} cannot reach {{ $value }} other servers"
+          description: It lacks the reports of their edges. Drains wait for the full grace period.
           runbook: docs/runbooks/server-unheard.md
       - alert: TidegateGenerationsApart
         expr: tidegate_server_generations_apart_milliseconds > 5000
         labels: { severity: page }
         annotations:
-          summary: "Another server serves another generation than {{ $labels.instance }}"
-          description: Some edges follow an older plan. After an outage that means failing requests.
+          summary: "Another server serves a different generation from {{ $labels.instance }}"
+          description: Some edges are on an older plan. After an outage, that causes failed requests.
           runbook: docs/runbooks/server-unheard.md
       - alert: TidegateClocksApart
         expr: tidegate_clocks_apart_milliseconds > 500
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "The clocks of two servers or probers are {{ $value }} ms apart"
-          description: Measured by {{ $labels.instance }}; `tidegate check` names them. Freezes and ends of overrides go by the driver's clock.
+          summary: "Clock skew between two servers or probers is {{ $value }} ms"
+          description: Measured by {{ $labels.instance }}; `tidegate check` names them. Freezes and override expiry use the leader's clock.
           runbook: docs/runbooks/clock-skew.md
       - alert: TidegateVersionsMixed
         expr: tidegate_versions > 1
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "Servers and probers run {{ $value }} versions, says {{ $labels.instance }}"
-          description: An upgrade was begun and not ended. An older server may be unable to read what a newer one writes.
+          summary: "Servers and probers run {{ $value }} versions, according to {{ $labels.instance }}"
+          description: An upgrade is unfinished. An older server may be unable to read what a newer one writes.
           runbook: docs/runbooks/mixed-versions.md
       - alert: TidegateCertificateEnds
         expr: tidegate_certificate_ends_timestamp_seconds - time() < 21 * 86400
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ({{ $labels.of }}) ends within three weeks"
-          description: When it has ended, no new connection with it succeeds. Those that stand go on.
+          summary: "A certificate of {{ $labels.instance }} ({{ $labels.of }}) expires within three weeks"
+          description: After it expires, new connections fail. Existing connections stay open.
           runbook: docs/runbooks/certificates.md
       - alert: TidegateCertificateEndsNow
         expr: tidegate_certificate_ends_timestamp_seconds - time() < 3 * 86400
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ({{ $labels.of }}) ends within three days, or has ended"
-          description: When it has ended, no new connection with it succeeds. Those that stand go on.
+          summary: "A certificate of {{ $labels.instance }} ({{ $labels.of }}) expires within three days, or has expired"
+          description: After it expires, new connections fail. Existing connections stay open.
           runbook: docs/runbooks/certificates.md
       - alert: TidegateCertificateRefused
         expr: tidegate_certificate_files_refused == 1
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} refuses the certificates in its files"
-          description: It goes on with those before them, if it had any. Its log names the file and the mend.
+          summary: "{{ $labels.instance }} rejected its certificate files"
+          description: It keeps using the previous certificates, if any. Its log names the file and the fix.
           runbook: docs/runbooks/certificates.md
       - alert: TidegateStoreNotWell
         expr: tidegate_store_well == 0 unless tidegate_store_away == 1
         for: 15s
         labels: { severity: page }
         annotations:
-          summary: The store of {{ $labels.instance }} refuses writes
-          description: Safety moves are still recorded while the reserve lasts, on a disk or of the quota of an etcd. After that nothing is decided.
+          summary: The store of {{ $labels.instance }} rejects writes
+          description: Safety moves are still recorded while the disk or etcd quota reserve lasts. After that, no decisions are made.
           runbook: docs/runbooks/store-full.md
       - alert: TidegateStoreAway
         expr: tidegate_store_away == 1
         for: 15s
         labels: { severity: page }
         annotations:
-          summary: The store of {{ $labels.instance }} does not answer
-          description: Nothing is decided there, safety moves included. Edges keep what they have. Another server drives if the store answers it.
+          summary: The store of {{ $labels.instance }} is unavailable
+          description: This server makes no decisions, including safety moves. Edges keep their configuration. Another server leads if it can reach the store.
           runbook: docs/runbooks/store-away.md
       - alert: TidegateStoreFilling
-        # A directory has no quota, and of some an etcd's is not known.
+        # A directory has no quota, and an etcd's quota is not always known.
         expr: tidegate_store_file_bytes / (tidegate_store_quota_bytes > 0) > 0.7
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "The etcd under {{ $labels.instance }} has {{ $value | humanizePercentage }} of its quota"
-          description: From 85 % on it keeps nothing but safety moves. The record only grows, so this does not pass by itself.
+          summary: "The etcd used by {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its quota"
+          description: From 85%, only safety moves are recorded. History only grows, so this will not clear by itself.
           runbook: docs/runbooks/store-full.md
       - alert: TidegateBackupOld
-        # A server forgets with its end when the last one was taken; Prometheus does not. A new fleet has none, and is told so too.
+        # A restarted server forgets the last backup time, but Prometheus keeps it. Also fires for a new fleet with no backup.
         expr: max(max_over_time(tidegate_last_backup_seconds[7d])) < time() - 7 * 86400
         for: 1h
         labels: { severity: ticket }
         annotations:
           summary: No backup of the store was taken in the last 7 days
-          description: A store that is lost comes back as it was at the last one. `tidegate store backup FILE` takes one while everything runs.
+          description: A lost store can only be restored to the last backup. `tidegate store backup FILE` takes one online.
           runbook: docs/runbooks/restore.md
       - alert: TidegateJournalDropped
         expr: increase(tidegate_journal_entries_dropped_total[10m]) > 0
         labels: { severity: ticket }
         annotations:
-          summary: '{{ $labels.instance }} could not keep {{ printf "%.0f" $value }} journal entries'
-          description: The journal has a hole. Decisions still replay; single events are missing.
+          summary: '{{ $labels.instance }} dropped {{ printf "%.0f" $value }} journal entries'
+          description: The journal has a gap. Decisions still replay, but some events are missing.
           runbook: docs/runbooks/store-full.md
       - alert: TidegatePublishFailed
         expr: increase(tidegate_publish_failures_total[10m]) > 0
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} committed a plan that it could not publish"
-          description: The plan before stays with the edges. The log names the cause, often a host name that does not resolve.
+          description: Edges keep the previous plan. The log names the cause, often a host name that does not resolve.
           runbook: docs/runbooks/publish-failed.md
       - alert: TidegatePlanRefused
         expr: increase(tidegate_plans_refused_total[10m]) > 0 or increase(tidegate_plans_held_total[10m]) > 0 or tidegate_alarms{kind="plan_refused"} > 0
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} refused a plan"
-          description: The linter found a fault in it, or the store did not keep it. The plan before stands.
+          summary: "{{ $labels.instance }} rejected a plan"
+          description: The linter found a violation, or the store did not persist the plan. The previous plan stays active.
           runbook: docs/runbooks/plan-refused.md
       - alert: TidegateAutomationOff
         expr: tidegate_automation_on == 0
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "Automation of {{ $labels.kind }} moves is off at {{ $labels.instance }}"
-          description: With safety off an outage moves nothing.
+          summary: "Automation of {{ $labels.kind }} moves is paused on {{ $labels.instance }}"
+          description: While safety moves are paused, an outage moves no traffic.
           runbook: docs/runbooks/automation-off.md
       - alert: TidegateSafetyAutomationOff
         expr: tidegate_automation_on{kind="safety"} == 0
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "Safety moves are switched off at {{ $labels.instance }}"
-          description: An outage moves nothing until someone runs `tidegate automation resume --reason "..."`.
+          summary: "Safety moves are paused on {{ $labels.instance }}"
+          description: An outage moves no traffic until an operator runs `tidegate automation resume --reason "..."`.
           runbook: docs/runbooks/automation-off.md
       - alert: TidegateOverrideEndsSoon
         expr: 0 < tidegate_override_ends_timestamp_seconds - time() < 900
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.kind }} at {{ $labels.instance }} ends by itself in {{ $value | humanizeDuration }}"
-          description: Whoever set it may no longer be looking. What it held back moves after that.
+          summary: "{{ $labels.kind }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: The moves that it holds will resume. The operator who set it may no longer be watching.
           runbook: docs/runbooks/override-ends.md
       - alert: TidegatePlacesUnresolved
         expr: tidegate_places_unresolved > 0
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} places of services have no address at {{ $labels.instance }}"
-          description: None of their host names has ever been resolved. Requests that are sent there fail.
+          summary: "{{ $value }} service regions have no address on {{ $labels.instance }}"
+          description: None of their host names has ever resolved. Requests sent there fail.
           runbook: docs/runbooks/publish-failed.md
       - alert: TidegateSeriesDropped
         expr: tidegate_series_dropped > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} leaves out {{ $value }} series: too many classes, groups and regions"
+          summary: "{{ $labels.instance }} omits {{ $value }} series: too many classes, groups and regions"
           description: Shares of some splits are not exported. `tidegate splits` shows all.
           runbook: docs/operations.md
 
@@ -185,8 +185,8 @@ groups:
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} Alertmanagers do not take the alerts of {{ $labels.instance }}"
-          description: If Prometheus is lost too, an outage wakes nobody by this way.
+          summary: "{{ $value }} Alertmanagers are not accepting alerts from {{ $labels.instance }}"
+          description: If Prometheus fails too, these Alertmanagers will not page for an outage.
           runbook: docs/runbooks/paging.md
 
   - name: tidegate-verdicts
@@ -196,15 +196,15 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.provider }} is down"
-          description: Their traffic has been moved already, where permitted places have room.
+          description: Its traffic has already moved, as far as permitted regions have headroom.
           runbook: docs/runbooks/provider-down.md
       - alert: TidegateRegionDown
-        # Its provider's name lets the alert of a dead provider stand for its regions.
+        # The provider label lets a provider outage inhibit the alerts for its regions.
         expr: label_replace(tidegate_region_down == 1, "provider", "$1", "region", "(.+)/.+")
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.region }} is down"
-          description: Its traffic has been moved already, where permitted places have room.
+          description: Its traffic has already moved, as far as permitted regions have headroom.
           runbook: docs/runbooks/region-down.md
       - alert: TidegatePlaceFailing
         expr: >-
@@ -214,30 +214,30 @@ groups:
         for: 30s
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.service }} is down in {{ $labels.region }}, and the region is not"
-          description: Its weight has left the place. Edges or probers find every endpoint of the service there failing.
+          summary: "{{ $labels.service }} is down in {{ $labels.region }}, although the region is up"
+          description: Its traffic has left the region. Edges or probers report every endpoint of the service there as failing.
           runbook: docs/runbooks/lying-health-path.md
       - alert: TidegatePlaceGray
         expr: tidegate_endpoints{health="degraded"} > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} endpoints of {{ $labels.service }} in {{ $labels.region }} err or are slow"
-          description: Their weight leaves in steps while a sibling serves well. `tidegate verdicts` says who finds them so.
+          summary: "{{ $value }} endpoints of {{ $labels.service }} in {{ $labels.region }} are slow or returning errors"
+          description: Their traffic leaves in steps while a sibling is healthy. `tidegate verdicts` shows the evidence.
           runbook: docs/runbooks/gray.md
       - alert: TidegateAllDown
         expr: tidegate_alarms{kind="all_down"} > 0
         labels: { severity: page }
         annotations:
-          summary: "Every permitted place of {{ $value }} classes is down or unknown"
-          description: The weights from before stay. Suspect the health check first.
+          summary: "Every permitted region of {{ $value }} classes is down or unknown"
+          description: The previous weights stay active. Suspect the health check first.
           runbook: docs/runbooks/all-down.md
       - alert: TidegateNoPlace
         expr: tidegate_alarms{kind="no_place"} > 0
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} classes have no place where they may be served"
-          description: Their requests are answered 503.
+          summary: "{{ $value }} classes have no permitted region"
+          description: Their requests get 503.
           runbook: docs/runbooks/no-place.md
       - alert: TidegateDoubt
         expr: tidegate_alarms{kind="doubt"} > 0
@@ -252,14 +252,14 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.class }} at {{ $labels.group }} sheds {{ $value }} basis points"
-          description: The survivors cannot hold everything within their limits.
+          description: The remaining regions cannot take all the load within their limits.
           runbook: docs/runbooks/shedding.md
       - alert: TidegateClusterUnreachable
         expr: tidegate_cluster_api_age_milliseconds > 15000
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "Cluster {{ $labels.cluster }} does not report"
+          summary: "Cluster {{ $labels.cluster }} is not reporting"
           description: Its traffic and replicas are left as they are. It cannot start pods for an outage elsewhere.
           runbook: docs/runbooks/cluster-unreachable.md
       - alert: TidegateWorkloadProblem
@@ -276,7 +276,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.workload }} has pods in {{ $labels.cluster }}, which residency forbids"
-          description: They get no traffic from Tidegate, but they may read the class's data by themselves.
+          description: They get no traffic from Tidegate, but they may read the class's data directly.
           runbook: docs/runbooks/forbidden-pods.md
       - alert: TidegateLongUnknown
         expr: tidegate_alarms{kind="long_unknown"} > 0
@@ -284,7 +284,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} regions have been unknown for too long"
-          description: Their weights are held. An outage there would not be seen.
+          description: Their weights are held. An outage there would go undetected.
           runbook: docs/runbooks/long-unknown.md
 
   - name: tidegate-senses
@@ -294,8 +294,8 @@ groups:
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "No fresh report of vantage {{ $labels.vantage }} at {{ $labels.instance }}"
-          description: It does not vote. `tidegate config check DIR` says how many may be silent.
+          summary: "No fresh report from vantage {{ $labels.vantage }} on {{ $labels.instance }}"
+          description: It does not vote. `tidegate config check DIR` shows how many vantages can be silent.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateHalfOfVantagesSilent
         expr: >-
@@ -306,53 +306,53 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} vantages are silent at {{ $labels.instance }}: more than half"
-          description: Most verdicts become unknown. Weights are held and an outage is not seen.
+          description: Most verdicts become unknown. Weights are held, and an outage would go undetected.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateProberDoubtsItself
         expr: tidegate_prober_self_doubt == 1
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "The prober {{ $labels.instance }} doubts what it sees"
-          description: It reaches too few references, or its machine stands still now and then. It does not vote.
+          summary: "Prober {{ $labels.instance }} has poor local health"
+          description: It reaches too few references, or its host stalls intermittently. It does not vote.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateProberCutOff
         expr: tidegate_alarms{kind="cut_off"} > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} probers are cut off, says {{ $labels.instance }}"
-          description: They contradict all others, or reach no reference. Their votes do not count.
+          summary: "{{ $value }} probers are cut off, according to {{ $labels.instance }}"
+          description: They contradict all other probers, or reach no reference. Their votes are ignored.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateGossipCut
         expr: tidegate_gossip_cut_members > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has lost {{ $value }} probers whose places are well"
-          description: Its gossip is cut, or they were stopped. They do not vote; nothing moves.
+          summary: "{{ $labels.instance }} has lost contact with {{ $value }} probers in healthy regions"
+          description: Its gossip is partitioned, or the probers were stopped. They do not vote, and no traffic moves.
           runbook: docs/runbooks/gossip-cut.md
       - alert: TidegatePathFailing
         expr: tidegate_path_failing == 1
         for: 30s
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }} is not reached from {{ $labels.from }}"
-          description: Others see it well. If this is a client group, its weights have left the region.
+          summary: "{{ $labels.region }} is unreachable from {{ $labels.from }}"
+          description: Other probers reach it. If the source is a client group, its traffic has left the region.
           runbook: docs/runbooks/path-failure.md
       - alert: TidegateProblemFollowed
         expr: tidegate_alarms{kind="problem_followed"} > 0
         labels: { severity: page }
         annotations:
-          summary: "What failed in one place came along when its traffic left"
-          description: The fault is the requests' or the load's. What left a gray place comes back; no further place is left for it.
+          summary: "Errors followed the traffic to another region"
+          description: The requests or the load are the cause. Traffic returns to the degraded region, and no other region is emptied.
           runbook: docs/runbooks/problem-followed.md
       - alert: TidegateProviderApiTrouble
         expr: tidegate_provider_api_trouble == 1
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "The API of {{ $labels.provider }} is in trouble"
-          description: It keeps its traffic. Only safety moves change what it carries.
+          summary: "The API of {{ $labels.provider }} is impaired"
+          description: The provider keeps its traffic. Only safety moves change its load.
           runbook: docs/runbooks/api-trouble.md
       - alert: TidegateDetectionSlow
         expr: >-
@@ -360,38 +360,38 @@ groups:
           - ignoring(le) increase(tidegate_detection_seconds_bucket{kind=~"region|provider",found="down",le="3"}[30m]) > 0.5
         labels: { severity: ticket }
         annotations:
-          summary: "A {{ $labels.kind }} was called down over 3 s after probers of two providers had agreed on it"
-          description: Measured at {{ $labels.instance }}. The verdict stands and its traffic has moved.
+          summary: "A {{ $labels.kind }} was declared down over 3 s after probers in two providers agreed"
+          description: Measured at {{ $labels.instance }}. The verdict is in effect and traffic has moved.
           runbook: docs/runbooks/slow-detection.md
       - alert: TidegateProberDoubtedLong
         expr: increase(tidegate_prober_self_doubt_seconds_total[1h]) > 300
         labels: { severity: ticket }
         annotations:
-          summary: "The prober {{ $labels.instance }} has doubted itself for {{ $value | humanizeDuration }} of the last hour"
-          description: It did not vote for so long. Its machine or its network comes and goes.
+          summary: "Prober {{ $labels.instance }} had poor local health for {{ $value | humanizeDuration }} of the last hour"
+          description: It did not vote during that time. Its host or network is unstable.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateGossipDeaf
         expr: sum by (instance, reason) (increase(tidegate_gossip_dropped_total{reason=~"old_format|unknown_member"}[10m])) > 50
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: '{{ $labels.instance }} dropped {{ printf "%.0f" $value }} datagrams of members: {{ $labels.reason }}'
-          description: Members of another version are silently deaf to each other.
+          summary: '{{ $labels.instance }} dropped {{ printf "%.0f" $value }} datagrams from members: {{ $labels.reason }}'
+          description: Members on different gossip versions silently drop each other's messages.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateGossipForged
         expr: sum by (instance) (increase(tidegate_gossip_dropped_total{reason=~"forged|unknown_key|replayed|flood"}[10m])) > 100
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} dropped {{ $value | humanize }} datagrams that it could not trust"
-          description: A key that not all members hold yet, or somebody else on the port.
+          summary: "{{ $labels.instance }} dropped {{ $value | humanize }} untrusted datagrams"
+          description: Some members do not have a new key yet, or an unauthenticated peer is sending to the port.
           runbook: docs/runbooks/keyring.md
 
       - alert: TidegateKeyringRefused
         expr: increase(tidegate_gossip_keyrings_total{outcome="refused"}[1h]) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} refused a changed keyring file"
-          description: It goes on with the keys from before. Its log says what is wrong with the file.
+          summary: "{{ $labels.instance }} rejected a changed keyring file"
+          description: It keeps using the previous keys. Its log shows what is wrong with the file.
           runbook: docs/runbooks/keyring.md
 
   - name: tidegate-edges
@@ -401,22 +401,22 @@ groups:
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} edges have not taken the committed plan"
-          description: They go on with an older one. After an outage that means failing requests.
+          summary: "{{ $value }} edges have not acknowledged the committed plan"
+          description: They are on an older plan. After an outage, that causes failed requests.
           runbook: docs/runbooks/nack.md
       - alert: TidegateNack
         expr: increase(tidegate_nacks_total[10m]) > 0
         labels: { severity: page }
         annotations:
-          summary: 'Edges refused {{ printf "%.0f" $value }} updates of {{ $labels.instance }}'
-          description: The last good resources stay. `tidegate edges` shows the edge's own words.
+          summary: 'Edges rejected {{ printf "%.0f" $value }} updates from {{ $labels.instance }}'
+          description: The last good resources stay active. `tidegate edges` shows each edge's error.
           runbook: docs/runbooks/nack.md
       - alert: TidegateConfigRolledBack
         expr: increase(tidegate_rollouts_total{outcome="rolled_back"}[10m]) > 0
         labels: { severity: ticket }
         annotations:
-          summary: A configuration was rolled back at the edge that tried it
-          description: All other edges have what they had. `tidegate config history` says why.
+          summary: A configuration was rolled back on its canary edge
+          description: Other edges were not affected. `tidegate config history` shows the reason.
           runbook: docs/runbooks/bad-rollout.md
       - alert: TidegateNoEdges
         expr: sum(tidegate_edges_connected) == 0
@@ -424,7 +424,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: No edge is connected to any server
-          description: Decisions reach nobody.
+          description: Decisions are not reaching any edge.
           runbook: docs/runbooks/control-plane-dead.md
       - alert: TidegateEdgeAlone
         expr: tidegate_edge_ads_connected == 0
@@ -432,30 +432,30 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The edge {{ $labels.instance }} has no control plane"
-          description: It goes on with the last known good state.
+          description: It keeps serving the last known good state.
           runbook: docs/runbooks/control-plane-dead.md
       - alert: TidegateEdgeStateNotKept
         expr: increase(tidegate_edge_last_known_good_errors_total[10m]) > 0
         labels: { severity: ticket }
         annotations:
           summary: "The edge {{ $labels.instance }} cannot write its last known good state"
-          description: After a restart without a server it would begin from an older state, or from none.
+          description: If it restarts without a server, it will have an older state or none.
           runbook: docs/runbooks/control-plane-dead.md
       - alert: TidegateDatabaseDown
         expr: tidegate_databases_down > 0
         for: 15s
         labels: { severity: page }
         annotations:
-          summary: A database takes no writes
-          description: "`tidegate replicas` says which, why, and what lifts it."
+          summary: A database is not accepting writes
+          description: "`tidegate replicas` shows the database, the cause and the remedy."
           runbook: docs/runbooks/database-down.md
       - alert: TidegateDatabaseAtRisk
         expr: tidegate_databases_at_risk > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: A database would not outlive the next fault
-          description: "It serves. `tidegate replicas` says which, and what is missing."
+          summary: A database would not survive another failure
+          description: "It is still serving. `tidegate replicas` shows the database and what is missing."
           runbook: docs/runbooks/database-at-risk.md
   - name: tidegate-cost
     rules:
@@ -464,46 +464,46 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: A feed of prices, carbon, demand or evictions fails
-          description: "Its last figures stand while they are fresh. `tidegate cost feeds` says why."
+          summary: A price, carbon, demand or eviction feed is failing
+          description: "Its last values are used while they are fresh. `tidegate cost feeds` shows the cause."
           runbook: docs/runbooks/feeds.md
       - alert: TidegatePricesStale
         expr: tidegate_cost_pools_stale > 0
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: A figure of a pool is stale or missing
-          description: "Money moves nothing to or from there. Safety moves go on."
+          summary: A price or carbon value of a pool is stale or missing
+          description: "Cost moves to and from that pool are suspended. Safety moves continue."
           runbook: docs/runbooks/feeds.md
       - alert: TidegateReadingsNotBelieved
         expr: increase(tidegate_cost_readings_total{outcome!~"believed|late"}[70m]) > 0
         for: 90m
         labels: { severity: ticket }
         annotations:
-          summary: Readings of a feed do not fit the fleet
-          description: "`tidegate cost feeds` says which."
+          summary: Feed readings are inconsistent with the fleet
+          description: "`tidegate cost feeds` lists the rejected readings."
           runbook: docs/runbooks/unbelieved.md
       - alert: TidegateBudgetPassed
         expr: tidegate_cost_budgets_passed > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: A service is over a budget of this month
-          description: "No request is refused for it. `tidegate cost report` says which."
+          summary: A service is over a monthly budget
+          description: "No requests are rejected because of it. `tidegate cost report` shows the service."
           runbook: docs/runbooks/budget.md
       - alert: TidegateEvictionsGoOn
         expr: tidegate_cost_endpoints_evicted > 0
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: Machines have been under notices of eviction for 15 minutes
-          description: "They carry nothing. Look whether the rest has room."
+          summary: Instances have been under eviction notices for 15 minutes
+          description: "They receive no traffic. Check that the remaining instances have headroom."
           runbook: docs/runbooks/eviction.md
       - alert: TidegateBooksNotKept
         expr: tidegate_cost_unkept > 0
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: The books of weighing, or the history, cannot be written
-          description: "A restart would lose them."
+          summary: Cost state or history cannot be written
+          description: "A restart would lose the unwritten data."
           runbook: docs/runbooks/books.md

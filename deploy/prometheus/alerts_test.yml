@@ -1,4 +1,4 @@
-# Unit tests of alerts.yml: every rule fires on the fault and stays quiet when all is well.
+# Unit tests of alerts.yml: every rule fires on its failure and stays quiet on a healthy system.
 # promtool test rules alerts_test.yml
 rule_files: [alerts.yml]
 evaluation_interval: 5s
@@ -215,7 +215,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: 's1 has run no cycle for 3m 0s'
-              description: 'Nothing is decided there. Edges keep what they have.'
+              description: 'This server is making no decisions. Edges keep their current configuration.'
               runbook: 'docs/runbooks/control-plane-dead.md'
   - name: TidegateNoServer fires
     interval: 5s
@@ -227,8 +227,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: "page" }
             exp_annotations:
-              summary: 'No Tidegate server is scraped'
-              description: 'Nothing is decided. Edges keep what they have.'
+              summary: 'No Tidegate server is being scraped'
+              description: 'No decisions are being made. Edges keep their current configuration.'
               runbook: 'docs/runbooks/control-plane-dead.md'
   - name: TidegateNoDriver fires
     interval: 5s
@@ -244,8 +244,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: "page" }
             exp_annotations:
-              summary: 'None of the Tidegate servers drives'
-              description: 'The committed plan is served and nothing is decided. Another server should have taken over by now.'
+              summary: 'No Tidegate server is the leader'
+              description: 'The committed plan is still served, but no decisions are being made. Another server should have taken over by now.'
               runbook: 'docs/runbooks/no-driver.md'
   - name: TidegateServerUnheard fires
     interval: 5s
@@ -257,8 +257,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 's1 does not hear 1 other servers'
-              description: 'What their edges see is not known there. A drain waits for its whole grace.'
+              summary: 's1 cannot reach 1 other servers'
+              description: 'It lacks the reports of their edges. Drains wait for the full grace period.'
               runbook: 'docs/runbooks/server-unheard.md'
   - name: TidegateGenerationsApart fires
     interval: 5s
@@ -270,8 +270,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
-              summary: 'Another server serves another generation than s1'
-              description: 'Some edges follow an older plan. After an outage that means failing requests.'
+              summary: 'Another server serves a different generation from s1'
+              description: 'Some edges are on an older plan. After an outage, that causes failed requests.'
               runbook: 'docs/runbooks/server-unheard.md'
   - name: TidegateClocksApart fires
     interval: 5s
@@ -283,8 +283,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'The clocks of two servers or probers are 812 ms apart'
-              description: 'Measured by s1; `tidegate check` names them. Freezes and ends of overrides go by the driver''s clock.'
+              summary: 'Clock skew between two servers or probers is 812 ms'
+              description: 'Measured by s1; `tidegate check` names them. Freezes and override expiry use the leader''s clock.'
               runbook: 'docs/runbooks/clock-skew.md'
   - name: TidegateVersionsMixed fires
     interval: 5s
@@ -296,8 +296,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'Servers and probers run 2 versions, says s1'
-              description: 'An upgrade was begun and not ended. An older server may be unable to read what a newer one writes.'
+              summary: 'Servers and probers run 2 versions, according to s1'
+              description: 'An upgrade is unfinished. An older server may be unable to read what a newer one writes.'
               runbook: 'docs/runbooks/mixed-versions.md'
   - name: TidegateAlertmanagerSilent fires
     interval: 5s
@@ -309,8 +309,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: '1 Alertmanagers do not take the alerts of s1'
-              description: 'If Prometheus is lost too, an outage wakes nobody by this way.'
+              summary: '1 Alertmanagers are not accepting alerts from s1'
+              description: 'If Prometheus fails too, these Alertmanagers will not page for an outage.'
               runbook: 'docs/runbooks/paging.md'
   - name: TidegateStoreNotWell fires where the store is full, TidegateStoreAway where it does not answer
     interval: 5s
@@ -325,16 +325,16 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
-              summary: 'The store of s1 refuses writes'
-              description: 'Safety moves are still recorded while the reserve lasts, on a disk or of the quota of an etcd. After that nothing is decided.'
+              summary: 'The store of s1 rejects writes'
+              description: 'Safety moves are still recorded while the disk or etcd quota reserve lasts. After that, no decisions are made.'
               runbook: 'docs/runbooks/store-full.md'
       - eval_time: 3m
         alertname: TidegateStoreAway
         exp_alerts:
           - exp_labels: { instance: "s2", severity: "page" }
             exp_annotations:
-              summary: 'The store of s2 does not answer'
-              description: 'Nothing is decided there, safety moves included. Edges keep what they have. Another server drives if the store answers it.'
+              summary: 'The store of s2 is unavailable'
+              description: 'This server makes no decisions, including safety moves. Edges keep their configuration. Another server leads if it can reach the store.'
               runbook: 'docs/runbooks/store-away.md'
   - name: TidegateStoreFilling fires long before an etcd is full
     interval: 1m
@@ -350,10 +350,10 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'The etcd under s1 has 75% of its quota'
-              description: 'From 85 % on it keeps nothing but safety moves. The record only grows, so this does not pass by itself.'
+              summary: 'The etcd used by s1 is at 75% of its quota'
+              description: 'From 85%, only safety moves are recorded. History only grows, so this will not clear by itself.'
               runbook: 'docs/runbooks/store-full.md'
-  # The time of a test begins at 0, so that a week before it is -604800.
+  # Test time starts at 0, so a week earlier is -604800.
   - name: TidegateBackupOld fires when no server was asked for one for a week
     interval: 1m
     input_series:
@@ -369,7 +369,7 @@ tests:
           - exp_labels: { severity: "ticket" }
             exp_annotations:
               summary: 'No backup of the store was taken in the last 7 days'
-              description: 'A store that is lost comes back as it was at the last one. `tidegate store backup FILE` takes one while everything runs.'
+              description: 'A lost store can only be restored to the last backup. `tidegate store backup FILE` takes one online.'
               runbook: 'docs/runbooks/restore.md'
   - name: TidegateBackupOld is quiet though the server that was asked has forgotten it with a restart
     interval: 1m
@@ -389,8 +389,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 's1 could not keep 6 journal entries'
-              description: 'The journal has a hole. Decisions still replay; single events are missing.'
+              summary: 's1 dropped 6 journal entries'
+              description: 'The journal has a gap. Decisions still replay, but some events are missing.'
               runbook: 'docs/runbooks/store-full.md'
   - name: TidegatePublishFailed fires
     interval: 5s
@@ -403,7 +403,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: 's1 committed a plan that it could not publish'
-              description: 'The plan before stays with the edges. The log names the cause, often a host name that does not resolve.'
+              description: 'Edges keep the previous plan. The log names the cause, often a host name that does not resolve.'
               runbook: 'docs/runbooks/publish-failed.md'
   - name: TidegatePlanRefused fires
     interval: 5s
@@ -415,8 +415,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", kind: "plan_refused", severity: "page" }
             exp_annotations:
-              summary: 's1 refused a plan'
-              description: 'The linter found a fault in it, or the store did not keep it. The plan before stands.'
+              summary: 's1 rejected a plan'
+              description: 'The linter found a violation, or the store did not persist the plan. The previous plan stays active.'
               runbook: 'docs/runbooks/plan-refused.md'
   - name: TidegateAutomationOff fires
     interval: 5s
@@ -428,8 +428,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", kind: "economic", severity: "ticket" }
             exp_annotations:
-              summary: 'Automation of economic moves is off at s1'
-              description: 'With safety off an outage moves nothing.'
+              summary: 'Automation of economic moves is paused on s1'
+              description: 'While safety moves are paused, an outage moves no traffic.'
               runbook: 'docs/runbooks/automation-off.md'
   - name: TidegateSafetyAutomationOff fires
     interval: 5s
@@ -441,8 +441,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", kind: "safety", severity: "page" }
             exp_annotations:
-              summary: 'Safety moves are switched off at s1'
-              description: 'An outage moves nothing until someone runs `tidegate automation resume --reason "..."`.'
+              summary: 'Safety moves are paused on s1'
+              description: 'An outage moves no traffic until an operator runs `tidegate automation resume --reason "..."`.'
               runbook: 'docs/runbooks/automation-off.md'
   - name: TidegateOverrideEndsSoon fires 15 minutes before, not earlier, and not after
     interval: 1m
@@ -458,8 +458,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", kind: "drain", severity: "ticket" }
             exp_annotations:
-              summary: 'drain at s1 ends by itself in 14m 0s'
-              description: 'Whoever set it may no longer be looking. What it held back moves after that.'
+              summary: 'drain on s1 expires in 14m 0s'
+              description: 'The moves that it holds will resume. The operator who set it may no longer be watching.'
               runbook: 'docs/runbooks/override-ends.md'
       - eval_time: 61m
         alertname: TidegateOverrideEndsSoon
@@ -474,8 +474,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
-              summary: '2 places of services have no address at s1'
-              description: 'None of their host names has ever been resolved. Requests that are sent there fail.'
+              summary: '2 service regions have no address on s1'
+              description: 'None of their host names has ever resolved. Requests sent there fail.'
               runbook: 'docs/runbooks/publish-failed.md'
   - name: TidegatePlanRefused fires on its counter
     interval: 5s
@@ -487,8 +487,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
-              summary: 's1 refused a plan'
-              description: 'The linter found a fault in it, or the store did not keep it. The plan before stands.'
+              summary: 's1 rejected a plan'
+              description: 'The linter found a violation, or the store did not persist the plan. The previous plan stays active.'
               runbook: 'docs/runbooks/plan-refused.md'
   - name: TidegateSeriesDropped fires
     interval: 5s
@@ -500,7 +500,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 's1 leaves out 7 series: too many classes, groups and regions'
+              summary: 's1 omits 7 series: too many classes, groups and regions'
               description: 'Shares of some splits are not exported. `tidegate splits` shows all.'
               runbook: 'docs/operations.md'
   - name: TidegateProviderDown fires
@@ -515,7 +515,7 @@ tests:
           - exp_labels: { instance: "s1", provider: "aws", severity: "page" }
             exp_annotations:
               summary: 'aws is down'
-              description: 'Their traffic has been moved already, where permitted places have room.'
+              description: 'Its traffic has already moved, as far as permitted regions have headroom.'
               runbook: 'docs/runbooks/provider-down.md'
   - name: TidegateRegionDown fires
     interval: 5s
@@ -529,7 +529,7 @@ tests:
           - exp_labels: { instance: "s1", provider: "gcp", region: "gcp/us-east4", severity: "page" }
             exp_annotations:
               summary: 'gcp/us-east4 is down'
-              description: 'Its traffic has been moved already, where permitted places have room.'
+              description: 'Its traffic has already moved, as far as permitted regions have headroom.'
               runbook: 'docs/runbooks/region-down.md'
   - name: TidegateAllDown fires
     interval: 5s
@@ -541,8 +541,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", kind: "all_down", severity: "page" }
             exp_annotations:
-              summary: 'Every permitted place of 2 classes is down or unknown'
-              description: 'The weights from before stay. Suspect the health check first.'
+              summary: 'Every permitted region of 2 classes is down or unknown'
+              description: 'The previous weights stay active. Suspect the health check first.'
               runbook: 'docs/runbooks/all-down.md'
   - name: TidegateNoPlace fires
     interval: 5s
@@ -554,8 +554,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", kind: "no_place", severity: "page" }
             exp_annotations:
-              summary: '2 classes have no place where they may be served'
-              description: 'Their requests are answered 503.'
+              summary: '2 classes have no permitted region'
+              description: 'Their requests get 503.'
               runbook: 'docs/runbooks/no-place.md'
   - name: TidegateClusterUnreachable fires
     interval: 5s
@@ -567,7 +567,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", cluster: "nl", severity: "ticket" }
             exp_annotations:
-              summary: 'Cluster nl does not report'
+              summary: 'Cluster nl is not reporting'
               description: "Its traffic and replicas are left as they are. It cannot start pods for an outage elsewhere."
               runbook: 'docs/runbooks/cluster-unreachable.md'
   - name: TidegateWorkloadProblem fires
@@ -594,7 +594,7 @@ tests:
           - exp_labels: { instance: "s1", workload: "payroll/eu", cluster: "be", kind: "forbidden", severity: "page" }
             exp_annotations:
               summary: 'payroll/eu has pods in be, which residency forbids'
-              description: "They get no traffic from Tidegate, but they may read the class's data by themselves."
+              description: 'They get no traffic from Tidegate, but they may read the class''s data directly.'
               runbook: 'docs/runbooks/forbidden-pods.md'
   - name: TidegateDoubt fires
     interval: 5s
@@ -620,7 +620,7 @@ tests:
           - exp_labels: { instance: "s1", kind: "long_unknown", severity: "page" }
             exp_annotations:
               summary: '2 regions have been unknown for too long'
-              description: 'Their weights are held. An outage there would not be seen.'
+              description: 'Their weights are held. An outage there would go undetected.'
               runbook: 'docs/runbooks/long-unknown.md'
   - name: TidegateShedding fires
     interval: 5s
@@ -633,7 +633,7 @@ tests:
           - exp_labels: { instance: "s1", class: "payroll/open", group: "edge-de", severity: "page" }
             exp_annotations:
               summary: 'payroll/open at edge-de sheds 1200 basis points'
-              description: 'The survivors cannot hold everything within their limits.'
+              description: 'The remaining regions cannot take all the load within their limits.'
               runbook: 'docs/runbooks/shedding.md'
   - name: TidegateVantageSilent fires
     interval: 5s
@@ -646,8 +646,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", vantage: "aws-1", severity: "ticket" }
             exp_annotations:
-              summary: 'No fresh report of vantage aws-1 at s1'
-              description: 'It does not vote. `tidegate config check DIR` says how many may be silent.'
+              summary: 'No fresh report from vantage aws-1 on s1'
+              description: 'It does not vote. `tidegate config check DIR` shows how many vantages can be silent.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateHalfOfVantagesSilent fires
     interval: 5s
@@ -662,7 +662,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: '2 vantages are silent at s1: more than half'
-              description: 'Most verdicts become unknown. Weights are held and an outage is not seen.'
+              description: 'Most verdicts become unknown. Weights are held, and an outage would go undetected.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateProberDoubtsItself fires
     interval: 5s
@@ -674,8 +674,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "p1", severity: "ticket" }
             exp_annotations:
-              summary: 'The prober p1 doubts what it sees'
-              description: 'It reaches too few references, or its machine stands still now and then. It does not vote.'
+              summary: 'Prober p1 has poor local health'
+              description: 'It reaches too few references, or its host stalls intermittently. It does not vote.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateGossipDeaf fires for each reason, and not for a few
     interval: 5s
@@ -689,13 +689,13 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "p1", reason: "old_format", severity: "ticket" }
             exp_annotations:
-              summary: 'p1 dropped 120 datagrams of members: old_format'
-              description: 'Members of another version are silently deaf to each other.'
+              summary: 'p1 dropped 120 datagrams from members: old_format'
+              description: 'Members on different gossip versions silently drop each other''s messages.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
           - exp_labels: { instance: "p1", reason: "unknown_member", severity: "ticket" }
             exp_annotations:
-              summary: 'p1 dropped 240 datagrams of members: unknown_member'
-              description: 'Members of another version are silently deaf to each other.'
+              summary: 'p1 dropped 240 datagrams from members: unknown_member'
+              description: 'Members on different gossip versions silently drop each other''s messages.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateGossipForged fires
     interval: 5s
@@ -707,8 +707,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "p1", severity: "ticket" }
             exp_annotations:
-              summary: 'p1 dropped 6k datagrams that it could not trust'
-              description: 'A key that not all members hold yet, or somebody else on the port.'
+              summary: 'p1 dropped 6k untrusted datagrams'
+              description: 'Some members do not have a new key yet, or an unauthenticated peer is sending to the port.'
               runbook: 'docs/runbooks/keyring.md'
   - name: certificates that end are told of, first by day and then at night too
     interval: 1m
@@ -721,21 +721,21 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", of: "own", severity: "ticket" }
             exp_annotations:
-              summary: 'A certificate of s1 (own) ends within three weeks'
-              description: 'When it has ended, no new connection with it succeeds. Those that stand go on.'
+              summary: 'A certificate of s1 (own) expires within three weeks'
+              description: 'After it expires, new connections fail. Existing connections stay open.'
               runbook: 'docs/runbooks/certificates.md'
           - exp_labels: { instance: "p1", of: "own", severity: "ticket" }
             exp_annotations:
-              summary: 'A certificate of p1 (own) ends within three weeks'
-              description: 'When it has ended, no new connection with it succeeds. Those that stand go on.'
+              summary: 'A certificate of p1 (own) expires within three weeks'
+              description: 'After it expires, new connections fail. Existing connections stay open.'
               runbook: 'docs/runbooks/certificates.md'
       - eval_time: 10m
         alertname: TidegateCertificateEndsNow
         exp_alerts:
           - exp_labels: { instance: "p1", of: "own", severity: "page" }
             exp_annotations:
-              summary: 'A certificate of p1 (own) ends within three days, or has ended'
-              description: 'When it has ended, no new connection with it succeeds. Those that stand go on.'
+              summary: 'A certificate of p1 (own) expires within three days, or has expired'
+              description: 'After it expires, new connections fail. Existing connections stay open.'
               runbook: 'docs/runbooks/certificates.md'
   - name: TidegateCertificateRefused fires
     interval: 5s
@@ -747,8 +747,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 's1 refuses the certificates in its files'
-              description: 'It goes on with those before them, if it had any. Its log names the file and the mend.'
+              summary: 's1 rejected its certificate files'
+              description: 'It keeps using the previous certificates, if any. Its log names the file and the fix.'
               runbook: 'docs/runbooks/certificates.md'
   - name: TidegateKeyringRefused fires
     interval: 5s
@@ -763,8 +763,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "p1", outcome: "refused", severity: "ticket" }
             exp_annotations:
-              summary: 'p1 refused a changed keyring file'
-              description: 'It goes on with the keys from before. Its log says what is wrong with the file.'
+              summary: 'p1 rejected a changed keyring file'
+              description: 'It keeps using the previous keys. Its log shows what is wrong with the file.'
               runbook: 'docs/runbooks/keyring.md'
   - name: TidegateEdgesBehind fires
     interval: 5s
@@ -776,8 +776,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
-              summary: '2 edges have not taken the committed plan'
-              description: 'They go on with an older one. After an outage that means failing requests.'
+              summary: '2 edges have not acknowledged the committed plan'
+              description: 'They are on an older plan. After an outage, that causes failed requests.'
               runbook: 'docs/runbooks/nack.md'
   - name: TidegateNack fires
     interval: 5s
@@ -789,8 +789,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
-              summary: 'Edges refused 2 updates of s1'
-              description: 'The last good resources stay. `tidegate edges` shows the edge''s own words.'
+              summary: 'Edges rejected 2 updates from s1'
+              description: 'The last good resources stay active. `tidegate edges` shows each edge''s error.'
               runbook: 'docs/runbooks/nack.md'
   - name: TidegateConfigRolledBack fires
     interval: 5s
@@ -802,8 +802,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", outcome: "rolled_back", severity: "ticket" }
             exp_annotations:
-              summary: 'A configuration was rolled back at the edge that tried it'
-              description: 'All other edges have what they had. `tidegate config history` says why.'
+              summary: 'A configuration was rolled back on its canary edge'
+              description: 'Other edges were not affected. `tidegate config history` shows the reason.'
               runbook: 'docs/runbooks/bad-rollout.md'
   - name: TidegateNoEdges fires
     interval: 5s
@@ -816,7 +816,7 @@ tests:
           - exp_labels: { severity: "page" }
             exp_annotations:
               summary: 'No edge is connected to any server'
-              description: 'Decisions reach nobody.'
+              description: 'Decisions are not reaching any edge.'
               runbook: 'docs/runbooks/control-plane-dead.md'
   - name: TidegateEdgeAlone fires
     interval: 5s
@@ -829,7 +829,7 @@ tests:
           - exp_labels: { instance: "e1", severity: "page" }
             exp_annotations:
               summary: 'The edge e1 has no control plane'
-              description: 'It goes on with the last known good state.'
+              description: 'It keeps serving the last known good state.'
               runbook: 'docs/runbooks/control-plane-dead.md'
   - name: TidegateEdgeStateNotKept fires
     interval: 5s
@@ -842,7 +842,7 @@ tests:
           - exp_labels: { instance: "e1", severity: "ticket" }
             exp_annotations:
               summary: 'The edge e1 cannot write its last known good state'
-              description: 'After a restart without a server it would begin from an older state, or from none.'
+              description: 'If it restarts without a server, it will have an older state or none.'
               runbook: 'docs/runbooks/control-plane-dead.md'
   - name: TidegateProberCutOff fires
     interval: 5s
@@ -854,8 +854,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", kind: "cut_off", severity: "ticket" }
             exp_annotations:
-              summary: '2 probers are cut off, says s1'
-              description: 'They contradict all others, or reach no reference. Their votes do not count.'
+              summary: '2 probers are cut off, according to s1'
+              description: 'They contradict all other probers, or reach no reference. Their votes are ignored.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateGossipCut fires
     interval: 5s
@@ -867,8 +867,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 's1 has lost 4 probers whose places are well'
-              description: 'Its gossip is cut, or they were stopped. They do not vote; nothing moves.'
+              summary: 's1 has lost contact with 4 probers in healthy regions'
+              description: 'Its gossip is partitioned, or the probers were stopped. They do not vote, and no traffic moves.'
               runbook: 'docs/runbooks/gossip-cut.md'
   - name: TidegatePathFailing fires
     interval: 5s
@@ -880,8 +880,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", from: "edge-de", region: "aws/eu-central-1", severity: "ticket" }
             exp_annotations:
-              summary: 'aws/eu-central-1 is not reached from edge-de'
-              description: 'Others see it well. If this is a client group, its weights have left the region.'
+              summary: 'aws/eu-central-1 is unreachable from edge-de'
+              description: 'Other probers reach it. If the source is a client group, its traffic has left the region.'
               runbook: 'docs/runbooks/path-failure.md'
   - name: TidegatePlaceFailing fires where the region lives, and TidegatePlaceGray
     interval: 5s
@@ -899,16 +899,16 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", service: "payroll", region: "aws/us-east-1", health: "down", severity: "ticket" }
             exp_annotations:
-              summary: 'payroll is down in aws/us-east-1, and the region is not'
-              description: 'Its weight has left the place. Edges or probers find every endpoint of the service there failing.'
+              summary: 'payroll is down in aws/us-east-1, although the region is up'
+              description: 'Its traffic has left the region. Edges or probers report every endpoint of the service there as failing.'
               runbook: 'docs/runbooks/lying-health-path.md'
       - eval_time: 3m
         alertname: TidegatePlaceGray
         exp_alerts:
           - exp_labels: { instance: "s1", service: "payroll", region: "azure/eastus", health: "degraded", severity: "ticket" }
             exp_annotations:
-              summary: '2 endpoints of payroll in azure/eastus err or are slow'
-              description: 'Their weight leaves in steps while a sibling serves well. `tidegate verdicts` says who finds them so.'
+              summary: '2 endpoints of payroll in azure/eastus are slow or returning errors'
+              description: 'Their traffic leaves in steps while a sibling is healthy. `tidegate verdicts` shows the evidence.'
               runbook: 'docs/runbooks/gray.md'
   - name: TidegateProblemFollowed fires
     interval: 5s
@@ -920,8 +920,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", kind: "problem_followed", severity: "page" }
             exp_annotations:
-              summary: 'What failed in one place came along when its traffic left'
-              description: "The fault is the requests' or the load's. What left a gray place comes back; no further place is left for it."
+              summary: 'Errors followed the traffic to another region'
+              description: 'The requests or the load are the cause. Traffic returns to the degraded region, and no other region is emptied.'
               runbook: 'docs/runbooks/problem-followed.md'
   - name: TidegateProviderApiTrouble fires
     interval: 5s
@@ -934,8 +934,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", provider: "aws", severity: "ticket" }
             exp_annotations:
-              summary: 'The API of aws is in trouble'
-              description: 'It keeps its traffic. Only safety moves change what it carries.'
+              summary: 'The API of aws is impaired'
+              description: 'The provider keeps its traffic. Only safety moves change its load.'
               runbook: 'docs/runbooks/api-trouble.md'
   - name: TidegateDetectionSlow fires
     interval: 5s
@@ -948,8 +948,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", kind: "region", found: "down", by: "probers", severity: "ticket" }
             exp_annotations:
-              summary: 'A region was called down over 3 s after probers of two providers had agreed on it'
-              description: 'Measured at s1. The verdict stands and its traffic has moved.'
+              summary: 'A region was declared down over 3 s after probers in two providers agreed'
+              description: 'Measured at s1. The verdict is in effect and traffic has moved.'
               runbook: 'docs/runbooks/slow-detection.md'
   - name: TidegateProberDoubtedLong fires
     interval: 5s
@@ -961,8 +961,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "p1", severity: "ticket" }
             exp_annotations:
-              summary: 'The prober p1 has doubted itself for 59m 0s of the last hour'
-              description: 'It did not vote for so long. Its machine or its network comes and goes.'
+              summary: 'Prober p1 had poor local health for 59m 0s of the last hour'
+              description: 'It did not vote during that time. Its host or network is unstable.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateDatabaseDown fires, and not for the seconds of a failover
     interval: 5s
@@ -976,8 +976,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
-              summary: 'A database takes no writes'
-              description: '`tidegate replicas` says which, why, and what lifts it.'
+              summary: 'A database is not accepting writes'
+              description: '`tidegate replicas` shows the database, the cause and the remedy.'
               runbook: 'docs/runbooks/database-down.md'
   - name: TidegateDatabaseAtRisk fires, and not for the seconds of a failover
     interval: 5s
@@ -991,6 +991,6 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'A database would not outlive the next fault'
-              description: 'It serves. `tidegate replicas` says which, and what is missing.'
+              summary: 'A database would not survive another failure'
+              description: 'It is still serving. `tidegate replicas` shows the database and what is missing.'
               runbook: 'docs/runbooks/database-at-risk.md'

@@ -1,4 +1,4 @@
-# The rules of alerts.yml that wait for hours: apart, so that not all rules are evaluated every 5 s of them.
+# Tests for the rules in alerts.yml that wait for hours. They are separate to avoid evaluating every rule at 5 s intervals for that long.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -14,8 +14,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'A feed of prices, carbon, demand or evictions fails'
-              description: 'Its last figures stand while they are fresh. `tidegate cost feeds` says why.'
+              summary: 'A price, carbon, demand or eviction feed is failing'
+              description: 'Its last values are used while they are fresh. `tidegate cost feeds` shows the cause.'
               runbook: 'docs/runbooks/feeds.md'
   - name: TidegatePricesStale fires when it lasts
     interval: 1m
@@ -29,8 +29,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'A figure of a pool is stale or missing'
-              description: 'Money moves nothing to or from there. Safety moves go on.'
+              summary: 'A price or carbon value of a pool is stale or missing'
+              description: 'Cost moves to and from that pool are suspended. Safety moves continue.'
               runbook: 'docs/runbooks/feeds.md'
   - name: TidegateReadingsNotBelieved fires when it lasts
     interval: 1m
@@ -45,8 +45,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", outcome: "absurd", severity: "ticket" }
             exp_annotations:
-              summary: 'Readings of a feed do not fit the fleet'
-              description: '`tidegate cost feeds` says which.'
+              summary: 'Feed readings are inconsistent with the fleet'
+              description: '`tidegate cost feeds` lists the rejected readings.'
               runbook: 'docs/runbooks/unbelieved.md'
   - name: TidegateBudgetPassed fires when it lasts
     interval: 1m
@@ -60,8 +60,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'A service is over a budget of this month'
-              description: 'No request is refused for it. `tidegate cost report` says which.'
+              summary: 'A service is over a monthly budget'
+              description: 'No requests are rejected because of it. `tidegate cost report` shows the service.'
               runbook: 'docs/runbooks/budget.md'
   - name: TidegateEvictionsGoOn fires when it lasts
     interval: 1m
@@ -75,8 +75,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'Machines have been under notices of eviction for 15 minutes'
-              description: 'They carry nothing. Look whether the rest has room.'
+              summary: 'Instances have been under eviction notices for 15 minutes'
+              description: 'They receive no traffic. Check that the remaining instances have headroom.'
               runbook: 'docs/runbooks/eviction.md'
   - name: TidegateBooksNotKept fires when it lasts
     interval: 1m
@@ -90,6 +90,6 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'The books of weighing, or the history, cannot be written'
-              description: 'A restart would lose them.'
+              summary: 'Cost state or history cannot be written'
+              description: 'A restart would lose the unwritten data.'
               runbook: 'docs/runbooks/books.md'

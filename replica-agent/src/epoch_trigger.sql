@@ -1,4 +1,4 @@
--- Every promotion begins the timeline of its epoch, so that this is never stale and nobody has to write it.
+-- Every promotion starts the timeline of its epoch, so this value is never stale and needs no writes.
 create schema if not exists tidegate;
 create or replace view tidegate.epoch as
     select ('x' || left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 8))::bit(32)::int8 as epoch;

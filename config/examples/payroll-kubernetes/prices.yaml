@@ -1,4 +1,4 @@
-# Prices, all made up. Spot prices come from feeds: `xds-server --signals FILE`, docs/cost.md.
+# Prices, all made up. Spot prices come from feeds: see `xds-server --signals FILE` and docs/how-to/cost.md.
 apiVersion: tidegate/v1
 kind: Economics
 name: economics

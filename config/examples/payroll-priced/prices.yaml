@@ -1,5 +1,5 @@
-# What makes the example `payroll` a fleet that weighs its moves; the other files here are links to it (copy by `cp -rL`).
-# The figures are made up. Spot prices come from feeds: `xds-server --signals FILE`, docs/cost.md.
+# Adds cost evaluation to the `payroll` example. The other files here are links to it, so copy with `cp -rL`. The
+# figures are made up. Spot prices come from feeds: see `xds-server --signals FILE` and docs/how-to/cost.md.
 apiVersion: tidegate/v1
 kind: Economics
 name: economics
@@ -8,7 +8,7 @@ spec:
   carbonPrice: $100 # of a tonne
   carbonMethod: average-lifecycle
 
-# Pools: the machines of each region. Price and carbon stand until a feed says another.
+# Pools: the instances in each region. Price and carbon values apply until a feed overrides them.
 ---
 apiVersion: tidegate/v1
 kind: Pool
@@ -55,7 +55,7 @@ kind: Pool
 name: gcp/europe-west1
 spec: { listPrice: $0.10, power: 120 W, carbon: 110 g/kWh } # Belgium: cheapest, greenest, and forbidden to most
 
-# Workloads: what a class consumes. One that has none follows `costPerMillion`.
+# Workloads: the resources that a class consumes. A class without one uses `costPerMillion`.
 ---
 apiVersion: tidegate/v1
 kind: Workload

@@ -1,5 +1,5 @@
-# Client groups: edges with the same place and the same rights. An edge names its group as the region of its xDS node's
-# locality. A class is served at a group only if the group's own country is permitted: elsewhere the edge answers 451.
+# Client groups: edges with the same location and permissions. An edge selects its group with the region of its xDS
+# node's locality. If a class does not permit the group's own country, the group's edges answer its requests with 451.
 apiVersion: tidegate/v1
 kind: ClientGroup
 name: edge-de

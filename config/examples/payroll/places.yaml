@@ -1,7 +1,7 @@
-# The places: providers, areas and regions.
+# Providers, areas and regions.
 #
-# A provider is what fails together. `outside` is a place outside the clouds: it serves nothing, but its vantages still
-# see when the clouds do not.
+# A provider is a failure domain. `outside` is a location outside the clouds: it serves no traffic, but its vantages
+# keep probing when the clouds fail.
 apiVersion: tidegate/v1
 kind: Provider
 name: aws
@@ -22,7 +22,7 @@ kind: Provider
 name: outside
 spec: {}
 
-# Areas, with the others by growing distance: load that does not fit spills ring by ring. The first ring is the area.
+# Areas. Each lists rings of areas by increasing distance, starting with itself. Excess load spills ring by ring.
 ---
 apiVersion: tidegate/v1
 kind: Area
@@ -39,10 +39,10 @@ kind: Area
 name: asia
 spec: { rings: [[asia], [europe, america]] }
 
-# Regions, named provider/region as Envoy's locality. `capacity` is what all endpoints carry together at 100 %; weights
-# fill at most `safeUtilisation` of it (80 % where it is not stated). The capacities hold the loss of any one provider.
-# AWS is the cheapest of what residency permits; Belgium is the cheapest of all, and may serve only
-# what is permitted there.
+# Regions, named provider/region like Envoy localities. `capacity` is the total that all endpoints handle at full load.
+# Weights use at most `safeUtilisation` of it (80% by default). These capacities cover the loss of any one provider. AWS
+# is the cheapest location that residency permits. Belgium is the cheapest overall, but serves only the classes
+# permitted there.
 ---
 apiVersion: tidegate/v1
 kind: Region

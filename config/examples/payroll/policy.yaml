@@ -1,5 +1,5 @@
-# Who may narrow what the classes permit: Rego files, asked for every class, country and kind of move.
-# A policy can only narrow. Without this document the shipped policy (the same text) is used.
+# Rego policies, evaluated for every class, country and kind of move. A policy can only narrow what a class permits.
+# Without this document, the built-in policy (the same text) is used.
 apiVersion: tidegate/v1
 kind: Policy
 name: residency
@@ -7,7 +7,7 @@ spec:
   files: [policy/residency.rego]
   tests: [policy/residency_test.rego] # run by `tidegate policy check DIR`
 ---
-# Safety rules. They bind people too. Whatever is left out keeps its default.
+# Safety rules, which also apply to operator commands. Omitted settings keep their defaults.
 apiVersion: tidegate/v1
 kind: Rules
 name: rules

@@ -1,5 +1,5 @@
-# The senses: vantages probe every endpoint and gossip what they see. Two in each cloud, in different regions, and two
-# outside: so one cloud, or two, can be told dead by those that remain. A verdict needs vantages of two providers.
+# Vantages probe every endpoint and gossip the results. Each cloud has two, in different regions, and two are outside,
+# so the survivors can detect the loss of one or two clouds. A verdict needs vantages in two providers.
 apiVersion: tidegate/v1
 kind: Vantage
 name: aws-1
@@ -40,8 +40,8 @@ kind: Vantage
 name: outside-2
 spec: { region: outside/frankfurt, gossip: "127.0.41.102:7946" }
 
-# References: hosts outside the fleet, in three networks. A vantage that reaches two of them in different networks knows
-# that it is connected itself; one that does not is not asked for its opinion.
+# References: hosts outside the fleet, in three networks. A vantage confirms its own connectivity by reaching two of
+# them in different networks. If it cannot, it does not vote.
 ---
 apiVersion: tidegate/v1
 kind: Reference

@@ -1,20 +1,20 @@
-# What is served, who may see it where, and where it runs.
+# The service, its residency classes and its endpoints.
 apiVersion: tidegate/v1
 kind: Service
 name: payroll
 spec:
-  # Edges listen here. Services that name the same listener share its port and are told apart by their domains.
+  # Edges listen here. Services with the same listener share its port and are distinguished by domain.
   listener: { name: public, address: 0.0.0.0, port: 10000 }
   domains: [payroll.example]
 
-  # In order; the more special prefix first. `none` is for long streams.
+  # Matched in order, so put more specific prefixes first. `none` is for long-lived streams.
   routes:
     - { prefix: /stream, timeout: none, perTryTimeout: none, retries: 0 }
-    # One try waits well above the slowest honest answer, and no longer; a retry goes to another permitted place. Seven
-    # of them: with two clouds dead at once eight endpoints of a class are, and no try meets the same one twice.
+    # Set the per-try timeout safely above the slowest valid response. A retry goes to another permitted region. Seven
+    # retries, because losing two clouds takes out eight endpoints of a class, and no endpoint is tried twice.
     - { prefix: /, timeout: 2s, perTryTimeout: 250ms, retries: 7 }
 
-  # Every vantage probes so. Two failures in a row, and the vantage calls the endpoint failing; a quorum decides.
+  # Run by every vantage. A vantage reports an endpoint failing after two consecutive failures, and a quorum decides.
   healthCheck:
     http: { path: /healthz }
     interval: 500ms
@@ -22,9 +22,9 @@ spec:
     unhealthyAfter: 2
     healthyAfter: 3
 
-  # Residency classes. `permitted` is the law: no price, outage or operator goes beyond it.
-  # The header is set by the gateway before the edge, which strips it from clients: hence `clientCanSet: false`.
-  # A request that matches no class may only go where every class of the service may be.
+  # Residency classes. `permitted` is a hard limit that no price, outage or operator overrides. The gateway in front of
+  # the edge sets the header and strips it from client requests, so clients cannot set it. A request that matches no
+  # class may go only where every class of the service is permitted.
   classes:
     - name: eu
       permitted: [DE, NL]
@@ -67,7 +67,7 @@ spec:
       providerShareMax: 60 %
       migrationCost: $0
 
-  # Where it runs. Without a `name`, an endpoint is called SERVICE-PROVIDER-REGION-N.
+  # An endpoint without a `name` is called SERVICE-PROVIDER-REGION-N.
   endpoints:
     - { region: aws/eu-central-1, host: 127.0.11.11, port: 8080 }
     - { region: aws/eu-central-1, host: 127.0.11.12, port: 8080 }

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: clock-and-crash
 spec:
-  about: "The clocks of probers and of the server are set back or forth for good, then these start again; places fail meanwhile"
+  about: "Prober and server clocks step permanently, then the processes restart, while regions fail"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:

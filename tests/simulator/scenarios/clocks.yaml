@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: clocks
 spec:
-  about: "Clocks of probers and of the server go too fast or too slowly, far worse than any real one, and places fail meanwhile"
+  about: "Prober and server clocks drift far more than real ones do, while regions fail"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   stalls: { every: 60s, lasts: 50ms..500ms }

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: dead-and-cut
 spec:
-  about: "One provider dies and another is cut off at once, while one prober somewhere is faulty too"
+  about: "One provider fails and another is partitioned at the same time, with one faulty prober"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:
@@ -24,5 +24,5 @@ spec:
     - { at: 515s..516s, what: clock, of: any-vantage, step: 5min }
     - { at: 516s..517s, lasts: 30s, what: down, of: gcp }
     - { at: 516s..517s, lasts: 30s, what: cut, of: aws }
-  # Two probers that find both losses, or their end, before or after the rest may be taken for cut off, for a second.
+  # Two probers that see both outages start or end out of step with the rest may be classed as cut off for a second.
   expect: { falseRegionVerdicts: 0, falseFindings: 2, verdictP99: 4s }

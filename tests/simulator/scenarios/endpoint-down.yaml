@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: endpoint-down
 spec:
-  about: "Single endpoints fail; their siblings carry on"
+  about: "Individual endpoints fail and their siblings take the load"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   stalls: { every: 60s, lasts: 50ms..500ms }

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: endpoint-lies
 spec:
-  about: "One endpoint of four fails requests and answers its health path well; it alone is left"
+  about: "One endpoint in four fails requests but passes its health check; only that endpoint is removed"
   lasts: 10min
   fleet: { providers: 3, regionsEach: 2, vantages: 8, endpoints: 24 }
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: far
 spec:
-  about: "Places as far apart as continents are, at 5 % loss in bursts; nothing is accused for being far"
+  about: "Intercontinental latency with 5% burst loss; distance alone causes no false verdict"
   lasts: 10min
   network:
     delay: 1ms

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: gossip-cut
 spec:
-  about: "Probers lose the gossip and go on probing; the server does too"
+  about: "Probers and the server lose gossip connectivity while probing continues"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: gray
 spec:
-  about: "Places err now and then and are slow; they carry less, and nobody else pays for it"
+  about: "Regions are slow or return intermittent errors; their load drops without harming other regions"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   stalls: { every: 60s, lasts: 50ms..500ms }

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: machine-stall
 spec:
-  about: "Everything stands still together, again and again"
+  about: "All processes stall together, repeatedly"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:

@@ -2,12 +2,12 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: mesh-5
 spec:
-  about: "32 members of the gossip and nothing else, at 5 % loss in bursts; no member is called down"
+  about: "Gossip only: 32 members with 5% burst loss; no member is declared down"
   lasts: 10min
   fleet: { providers: 5, regionsEach: 4, vantages: 32, outside: 2, endpoints: 20 }
   gossipOnly: true
-  # 0.2 to 2 ms one way; every process stalls now and then; loss of mean 5 % comes in bursts, half of it on all links of a
-  # host at once.
+  # One-way latency is 0.2 to 2 ms, and every process stalls occasionally. Loss averages 5% and comes in bursts, half of
+  # it on all of a host's links at once.
   network:
     delay: 200us..1ms
     jitter: 1ms

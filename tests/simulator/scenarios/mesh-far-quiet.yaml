@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: mesh-far-quiet
 spec:
-  about: "32 members, 150 ms one way between any two, at 1 % loss; it costs little more than nearby"
+  about: "32 members with 150 ms one-way latency and 1% loss; overhead is barely higher than on a local network"
   lasts: 10min
   fleet: { providers: 5, regionsEach: 4, vantages: 32, outside: 2, endpoints: 20 }
   gossipOnly: true

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: mesh-far
 spec:
-  about: "32 members as far apart as continents are, at 5 % loss; some are killed"
+  about: "32 members with intercontinental latency and 5% loss; some are killed"
   lasts: 10min
   fleet: { providers: 5, regionsEach: 4, vantages: 32, outside: 2, endpoints: 20 }
   gossipOnly: true

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: mesh-killed
 spec:
-  about: "32 members in one place, at 5 % loss; some are killed"
+  about: "32 members in one location with 5% loss; some are killed"
   lasts: 10min
   fleet: { providers: 5, regionsEach: 4, vantages: 32, outside: 2, endpoints: 20 }
   gossipOnly: true

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: mixed
 spec:
-  about: "Faults of every kind, four at a time drawn by the seed"
+  about: "Faults of every kind, four at a time, chosen by the seed"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   stalls: { every: 60s, lasts: 50ms..500ms }

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: one-way
 spec:
-  about: "What one side sends to the other is lost, and what comes back arrives: between two places, out of a region, out of a provider"
+  about: "One-way partitions: between two locations, out of a region and out of a provider"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:

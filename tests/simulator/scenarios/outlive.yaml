@@ -2,13 +2,13 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: outlive
 spec:
-  about: "Three servers on one etcd: they, their clocks, their ways and the store fail again and again, and in the middle the driver's cloud dies"
-  # Short and full of faults, so that ten thousand seeds take minutes.
+  about: "Three servers on one etcd, with repeated process, clock, network and store faults; midway, the leader's cloud fails"
+  # Short and dense with faults, so that 10,000 seeds run in minutes.
   lasts: 75s
   servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]
   network: { delay: 500us..10ms, jitter: 2ms, loss: 0.2 % }
   faults:
-    # Until the cloud dies nothing is wrong with any place: no weight may move, whoever drives.
+    # Every region is healthy until the cloud fails, so no weight may move, whichever server leads.
     - { at: 30s..36s, lasts: 2s..8s, what: pause, of: driver }
     - { at: 32s..45s, lasts: 2s, what: store-stall, of: server }
     - { at: 48s..50s, lasts: 15s, what: down, of: driver-provider }
@@ -24,7 +24,7 @@ spec:
       - { at: 31s..65s, lasts: 1s..10s, what: mute, of: any-server }
       - { at: 31s..65s, lasts: 1s..10s, what: deaf, of: any-server }
       - { at: 31s..65s, lasts: 1s..10s, what: gossip-cut, of: any-server }
-      # Four of these together stay within the quarter of an hour to which clocks must agree.
+      # Four of these together stay within the 15-minute limit on clock skew.
       - { at: 31s..65s, what: clock, of: any-server, step: 3min }
       - { at: 31s..65s, what: clock, of: any-server, step: 3min, back: true }
       - { at: 31s..65s, lasts: 10s..30s, what: clock, of: any-server, drift: 20000 ppm }

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: path-failure
 spec:
-  about: "One client group, and the probers near it, lose the way to a place that all others reach"
+  about: "One client group and its nearby probers cannot reach a region that all others reach"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: place-cut
 spec:
-  about: "A region or a provider is cut off from everything outside it"
+  about: "A region or provider is partitioned from everything else"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:

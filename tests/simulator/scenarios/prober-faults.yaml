@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: prober-faults
 spec:
-  about: "One prober at a time is mute, deaf, paused, far too lossy, or its clock steps"
+  about: "One prober at a time cannot send, cannot receive, pauses, has heavy loss or has a clock step"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:

@@ -2,9 +2,9 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: prober-killed
 spec:
-  about: "Probers die and come back, at 5 % loss in bursts"
+  about: "Probers crash and restart, with 5% burst loss"
   lasts: 10min
-  # The lab: 0.1 to 1 ms one way, every process stalls now and then, and loss comes in bursts of mean 5 %.
+  # Lab conditions: 0.1 to 1 ms one-way latency, occasional stalls in every process, and burst loss averaging 5%.
   network:
     delay: 100us..1ms
     jitter: 1ms
@@ -16,5 +16,5 @@ spec:
     - { at: 40s..50s, lasts: 60s, what: crash, of: any-vantage }
     - { at: 180s..200s, lasts: 60s, what: crash, of: any-vantage }
     - { at: 330s..350s, lasts: 60s, what: crash, of: any-vantage }
-  # Bursts take two of three references from a prober at once, once in about 500 hours: for five seconds it does not vote.
+  # About once in 500 hours, a burst hides two of a prober's three references, and it does not vote for five seconds.
   expect: { falseRegionVerdicts: 0, falseFindings: 1, moves: 0, memberDownWithin: 8s }

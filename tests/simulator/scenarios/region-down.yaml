@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: region-down
 spec:
-  about: "One region after another fails: refused, hung, black-holed or erring"
+  about: "Regions fail in turn: connections refused, hung, black-holed or returning errors"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   stalls: { every: 60s, lasts: 50ms..500ms }

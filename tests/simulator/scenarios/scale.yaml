@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: scale
 spec:
-  about: "200 vantages and 2,000 endpoints; a third dies at once"
+  about: "200 vantages and 2,000 endpoints; a third fails at once"
   alone: true
   lasts: 2min
   fleet: { providers: 3, regionsEach: 4, vantages: 200, outside: 8, endpoints: 2000, services: 4 }

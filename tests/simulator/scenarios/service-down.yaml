@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: service-down
 spec:
-  about: "All that one service has in a region fails, three of the five endpoints there; the region is well"
+  about: "All of one service's endpoints in a region fail, three of the five there; the region stays healthy"
   lasts: 10min
   fleet: { providers: 3, regionsEach: 2, vantages: 8, outside: 2, endpoints: 30, services: 2 }
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }

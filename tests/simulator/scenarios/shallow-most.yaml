@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: shallow-most
 spec:
-  about: "The place with most of a service fails or errs behind a health path that answers well; it is left in steps"
+  about: "The region with most of a service's capacity fails requests while its health check passes; traffic leaves in steps"
   lasts: 10min
   fleet: fleets/six-to-four
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: slow-answers
 spec:
-  about: "What people ask of a place takes many times as long, and its health path answers quickly; the place is left all the same"
+  about: "User requests become many times slower while the health check stays fast; traffic still leaves the region"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   stalls: { every: 60s, lasts: 50ms..500ms }

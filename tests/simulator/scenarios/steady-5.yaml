@@ -2,10 +2,10 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: steady-5
 spec:
-  about: "Nothing fails but the network and the processes' pace, at 5 % loss in bursts"
+  about: "No outages, only process stalls and 5% burst loss"
   lasts: 10min
-  # 0.2 to 2 ms one way; every process stalls now and then; loss of mean 5 % comes in bursts, half of it on all links of a
-  # host at once.
+  # One-way latency is 0.2 to 2 ms, and every process stalls occasionally. Loss averages 5% and comes in bursts, half of
+  # it on all of a host's links at once.
   network:
     delay: 200us..1ms
     jitter: 1ms

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: store-trouble
 spec:
-  about: "The store is full, then away, then the server dies; places fail meanwhile"
+  about: "The store fills up, then becomes unavailable, then the server crashes, while regions fail"
   lasts: 10min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: user-path
 spec:
-  about: "The health path answers and what people do fails; no edge says a word, and the probes of the user path find it"
+  about: "User requests fail while the health check passes; with no edge reports, user path probes detect it"
   lasts: 10min
   fleet: { providers: 4, regionsEach: 2, vantages: 8, outside: 2, endpoints: 16, userPath: true }
   loadReports: false

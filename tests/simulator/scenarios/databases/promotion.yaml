@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: DatabaseScenario
 name: promotion
 spec:
-  about: "A PostgreSQL loses its primary while standbys, controllers, clocks, disks, the network and the store fail around it"
+  about: "PostgreSQL loses its primary amid failures of standbys, controllers, clocks, disks, the network and the store"
   shapes:
     - { members: 3, writesWaitFor: 1, controllers: 2 }
     - { members: 3, writesWaitFor: 0, controllers: 2 }
@@ -14,7 +14,7 @@ spec:
   faults:
     - { at: 10s..12s, what: backup, of: store }
   random:
-    # The primary is lost, and comes back later with rows of its own.
+    # The primary is lost and later returns with diverged rows.
     - count: 1
       among:
         - { at: 30s..35s, lasts: 10s..30s, what: kill, of: primary }
@@ -72,14 +72,14 @@ spec:
         - { at: 12s..30s, lasts: 20s..30s, what: wrong-timeline, of: standby }
         - { at: 12s..30s, lasts: 20s..30s, what: wrong-system, of: standby }
         - { at: 12s..20s, lasts: 25s, what: idle, of: primary }
-        # People
-        # After a restore a member that is still empty cannot show that it never had a write: that takes a person.
+        # Operator actions
+        # After a restore, an empty member cannot prove that it never had a write, so an operator must intervene.
         - when: fencing
           at: 0s..6s
           what: add
           of: spare
           then:
-            # A break-glass holds for one epoch: if its candidate fails, it takes another.
+            # Break-glass applies to one epoch. If its candidate fails, another is needed.
             - { at: 2min, lasts: 3s, what: break-glass, of: store, then: [{ when: blocked, at: 1s, lasts: 3s, what: break-glass, of: store }] }
         - { when: fencing, at: 0s..6s, lasts: 5s..20s, what: remove, of: standby }
         - { at: 12s..30s, lasts: 20s..40s, what: forbid, of: standby }
@@ -89,13 +89,13 @@ spec:
       chance: 30 %
       among:
         - { at: 12s..65s, lasts: 1s, what: switchover, of: standby }
-        # An upgrade: the primary hands over, then its agent and guard are replaced.
+        # An upgrade: switch over, then replace the old primary's agent and watchdog.
         - at: 12s..65s
           lasts: 1s
           what: switchover
           of: standby
           then: [{ at: 2s..4s, lasts: 1s, what: kill, of: standby, only: [agent, guard] }]
-    # A restore with a member that is gone for good, until a person vouches for that.
+    # A restore with a destroyed member, blocked until an operator attests to that.
     - count: 1
       chance: 3 %
       among:
@@ -105,9 +105,9 @@ spec:
           then:
             - { at: 1s..15s, what: restore, of: store }
             - { at: 25s, lasts: 5s, what: vouch, of: same }
-            # Where writes wait for nobody, it may have been the only one that had them.
+            # With asynchronous replication, that member may have had the only copy of some writes.
             - { at: 40s, lasts: 5s, what: break-glass, of: store, then: [{ when: blocked, at: 1s, lasts: 3s, what: break-glass, of: store }] }
-    # Seldom, because an hour is dear.
+    # Rare, because simulating an hour is expensive.
     - count: 1
       chance: 0.2 %
       among:

@@ -2,7 +2,7 @@ apiVersion: tidegate/v1
 kind: Scenario
 name: bad-night
 spec:
-  about: "A health path lies while the driver stands still; then a cloud hangs beside a slow store, a drifting clock and a deaf prober"
+  about: "A health check misses a failure while the leader stalls; then a cloud hangs, with a slow store, clock drift and a prober that receives nothing"
   lasts: 10min
   servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]
   network:
@@ -26,5 +26,6 @@ spec:
       - { at: 480s..540s, lasts: 5s..15s, what: crash, of: any-vantage }
       - { at: 480s..540s, lasts: 10s, what: gossip-cut, of: any-server }
       - { at: 480s..540s, what: clock, of: any-vantage, step: 10min, back: true }
-  # No `falseFindings`: the server that hangs with its cloud still holds aws-1 to be cut off, and again as it wakes to the reports that waited.
+  # No `falseFindings`: the server that hangs with its cloud still considers aws-1 cut off, and does so again when it
+  # resumes and reads the queued reports.
   expect: { lighterWithin: 10s, falseRegionVerdicts: 0, needlessMoves: 0, drivenWithin: 4s, verdictWithin: 8s, movedWithin: 10s }

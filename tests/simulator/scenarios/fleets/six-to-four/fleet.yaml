@@ -1,4 +1,4 @@
-# A service in two places of two clouds, of which the larger one has six tenths of everything.
+# One service in two regions of two clouds. The larger region has 60% of everything.
 apiVersion: tidegate/v1
 kind: Provider
 name: aws
