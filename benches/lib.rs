@@ -1,1 +1,1 @@
-//! Benches of the libraries. `cargo xtask bench NAME` runs one; targets stand in `targets.toml`.
+//! Library benchmarks. `cargo xtask bench NAME` runs one; the targets are in `targets.toml`.

@@ -1,8 +1,8 @@
-//! How long a plan takes: view in, plan, report and linter's word out; and how long a policy takes from its text to the
-//! whole mask of a fleet, which is what a reload waits for.
+//! Measures planning time, from a view to a linted plan and report, and the time to compile a policy into a fleet's
+//! mask, which a reload waits for.
 //!
-//! `cargo xtask bench plan [--json FILE]`; ends with 1 when a target of `targets.toml` is missed. Run by `cargo test` it
-//! does every step once, so that it cannot rot.
+//! `cargo xtask bench plan [--json FILE]` exits with 1 if a target in `targets.toml` is missed. Under `cargo test` each
+//! step runs once, so the benchmark keeps working.
 
 #[path = "../crates/planner/tests/planner/support/mod.rs"]
 mod support;
@@ -24,11 +24,11 @@ use tidegate_domain::{
 use tidegate_planner::weigh::{Scene, weigh};
 use tidegate_planner::{authorize, cycle};
 
-/// As in the server.
+/// The same allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A standing plan, then the view.
+/// An input with an existing healthy plan, followed by `view`.
 fn input(fleet: Fleet, view: impl Fn(&Fleet) -> View) -> CycleInput {
     let mask = Arc::new(allow_all(&fleet));
     let well = all_well(&fleet, at(0));
@@ -44,7 +44,7 @@ fn plan(input: &CycleInput) -> bool {
     authorize(black_box(input), cycle(black_box(input))).is_ok()
 }
 
-/// One region's price changes, and every service is weighed anew.
+/// One region's price changes, and every service's cost is re-evaluated.
 fn one_price(mut fleet: Fleet) -> impl Fn() -> bool {
     let list_price = PicoDollars::DOLLAR;
     let pool = |r: usize| Pool {
@@ -69,7 +69,7 @@ fn one_price(mut fleet: Fleet) -> impl Fn() -> bool {
     }
 }
 
-/// Three priorities that fit only while all six clouds live.
+/// Three priorities that only fit while all six providers are up.
 fn tight(mut fleet: Fleet) -> Fleet {
     let capacity = rps(fleet.services.len() as u64 * 43 / 10);
     fleet.regions.iter_mut().for_each(|region| region.capacity = capacity);
@@ -77,10 +77,10 @@ fn tight(mut fleet: Fleet) -> Fleet {
     fleet
 }
 
-/// A step by its id; true when it went well.
+/// A step and its ID. The step returns true on success.
 type Case = (&'static str, Box<dyn Fn() -> bool>);
 
-/// `most`: the services of the largest fleets.
+/// `most` is the number of services in the largest fleets.
 fn cases(most: usize) -> Result<Vec<Case>> {
     let well = |fleet: &Fleet| all_well(fleet, at(50));
     let aws_dead = |fleet: &Fleet| dead_providers(fleet, at(50), &[provider(fleet, "aws")]);
@@ -88,13 +88,13 @@ fn cases(most: usize) -> Result<Vec<Case>> {
     let first_fails =
         |fleet: &Fleet| view_of(fleet, at(50), |_, e| if e.0 == 0 { TargetState::Failing } else { TargetState::Ok });
     let planned = |input: CycleInput| -> Box<dyn Fn() -> bool> { Box::new(move || plan(&input)) };
-    let fleet = load_documents(example_payroll()).map_err(|f| anyhow::anyhow!("the example has faults: {f}"))?.fleet;
-    // Compiled anew each time: a bundle keeps its answers, and a reload has none.
+    let fleet = load_documents(example_payroll()).map_err(|f| anyhow::anyhow!("the example configuration is invalid: {f}"))?.fleet;
+    // Compile each time, because a bundle caches its answers and a reload starts cold.
     let policy = move || {
         let texts = vec![("residency.rego".to_owned(), DEFAULT_POLICY.to_owned())];
         Bundle::compile(black_box(texts)).is_ok_and(|bundle| bundle.mask(&fleet, None).faults.is_empty())
     };
-    // The most that a configuration may hold.
+    // The largest valid configuration.
     let loadable = Check::TARGETS_MAX / 30;
     Ok(vec![
         ("payroll", planned(input(payroll(), well))),
@@ -114,7 +114,7 @@ fn cases(most: usize) -> Result<Vec<Case>> {
 
 const SAMPLES: usize = 50;
 
-/// What criterion measured, in milliseconds by sample, in order.
+/// Criterion's samples in milliseconds, sorted.
 fn samples_ms(id: &str) -> Result<Vec<f64>> {
     let home = std::env::var_os("CRITERION_HOME").map_or_else(|| target().join("criterion"), PathBuf::from);
     let path = home.join("plan").join(id).join("new/sample.json");
@@ -128,7 +128,7 @@ fn samples_ms(id: &str) -> Result<Vec<f64>> {
     Ok(each)
 }
 
-/// The value that `part` per cent of the samples do not pass.
+/// The `part`-th percentile.
 fn quantile(sorted: &[f64], part: usize) -> f64 {
     sorted[(sorted.len() * part).div_ceil(100).clamp(1, sorted.len()) - 1]
 }

@@ -1,21 +1,21 @@
-//! Runs a target's corpus again: included by the tests of the room that owns the decoder.
+//! Replays a fuzz target's corpus. Included by the tests of the crate that owns the decoder.
 //!
-//! A file is meant to be taken, unless its name begins with `refused-`. One that a fuzzer has just written (its name is the
-//! SHA-1 of its content) may be either: it is run, and waits for somebody to name it or to delete it.
+//! A file must be accepted unless its name begins with `refused-`. A file newly written by a fuzzer (named by its
+//! SHA-1) may be either until it is renamed or deleted.
 
 use std::path::{Path, PathBuf};
 
-/// The corpus' folder, from wherever this package stands.
+/// The target's corpus directory, found from any package in the workspace.
 pub(crate) fn folder(target: &str) -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     let root = own.ancestors().find(|dir| dir.join("fuzz/corpus").is_dir()).unwrap_or(own);
     root.join("fuzz/corpus").join(target)
 }
 
-/// Gives every file of the corpus to `door`, which says whether the bytes were taken.
+/// Passes every corpus file to `door`, which returns whether the bytes were accepted.
 ///
 /// # Panics
-/// When no file is meant to be taken, or one is taken that must not be, or the other way round.
+/// If no file is accepted, or a result does not match its file's name.
 pub(crate) fn replay(target: &str, door: fn(&[u8]) -> bool) {
     let (mut taken, mut wrong) = (0, Vec::new());
     for entry in std::fs::read_dir(folder(target)).expect("a corpus") {
@@ -30,6 +30,6 @@ pub(crate) fn replay(target: &str, door: fn(&[u8]) -> bool) {
         }
         taken += usize::from(took);
     }
-    assert_eq!(wrong, Vec::<String>::new(), "not as the names say");
-    assert!(taken > 0, "{target}: nothing is taken");
+    assert_eq!(wrong, Vec::<String>::new(), "results do not match the file names");
+    assert!(taken > 0, "{target}: no input was accepted");
 }

@@ -1,4 +1,4 @@
-//! Compiles Tidegate's own .proto files without protoc on the machine.
+//! Compiles Tidegate's .proto files without needing protoc.
 
 use std::error::Error;
 
@@ -15,7 +15,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("cargo:rerun-if-changed={file}");
     }
     let set = protox::compile(files, ["."])?;
-    // Else every reason of a report would be as large as a ruling.
+    // Otherwise every reason in a report would be as large as a cost decision.
     tonic_prost_build::configure().boxed(".tidegate.record.v1.Reason.kind.weighed").compile_fds(set)?;
     Ok(())
 }

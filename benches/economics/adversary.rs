@@ -1,4 +1,4 @@
-//! Prices that are made by somebody who sees where the load stands: 15 days, 2, 3 and 9 sites, every cost of a move.
+//! Prices set by an adversary that sees where the load is: 15 days; 2, 3 and 9 sites; every migration cost.
 
 use crate::gates::Gates;
 use crate::sparring::{Model, advice};
@@ -22,22 +22,23 @@ const RIVALS: [Baseline; 4] = [Baseline::StaticHome, Baseline::FourHour, Baselin
 
 #[derive(Debug, Clone, Copy)]
 enum Adversary {
-    /// No spot machines wherever the load is.
+    /// No spot instances wherever the load is.
     Cruel,
-    /// The same from half an hour after its arrival.
+    /// The same, starting half an hour after the load arrives.
     Late,
-    /// Gaps that cost as much as a move and end when it leaves; between them as long a calm, and half an hour.
+    /// Spot outages that cost as much as a move and end when the load leaves, separated by calm periods of the same
+    /// length plus half an hour.
     BreakEven,
-    /// Its site is up to 3 % dearer than the others.
+    /// The load's site is up to 3% more expensive than the others.
     NearTies,
-    /// Its site is 35 % dearer for eight hours from its arrival, and again if it is still there.
+    /// The load's site is 35% more expensive for eight hours after it arrives, and again if it is still there.
     Surge,
 }
 
-/// With the worst ratio of the model in which the rule was designed.
+/// Each adversary, with its worst ratio in the model used to design the rule.
 const ALL: [(Adversary, &str, f64); 5] = [
     (Adversary::Cruel, "cruel", 3.63),
-    (Adversary::Late, "dear after 30 min", 3.43),
+    (Adversary::Late, "expensive after 30 min", 3.43),
     (Adversary::BreakEven, "break-even spells", 2.94),
     (Adversary::NearTies, "near ties", 1.03),
     (Adversary::Surge, "+35 % for 8 h", 1.76),
@@ -70,7 +71,7 @@ struct Bout {
     migration: f64,
 }
 
-/// By tick: the prices, and where the player went on seeing them.
+/// Per tick: the prices, and the site the player chose after seeing them.
 type Played = (Vec<Vec<Price>>, Vec<usize>);
 
 impl Bout {
@@ -80,7 +81,8 @@ impl Bout {
             let game = Game { costs: trace.iter().flat_map(|prices| costs(prices)).collect(), ..game.clone() };
             game.cost(&sites.into_iter().enumerate().collect()) as f64 / game.cost(&Oracle::Optimum.route(&game)) as f64
         };
-        // Each round is made against the forecasts of the round before; the controller then meets the last as any other trace.
+        // Each round is generated against the previous round's forecasts. The controller then replays the last one like
+        // any other trace.
         let trace = (0..ROUNDS).fold(Vec::new(), |before, _| {
             let (advice, mut model) = (advice(&before, game.moves[0][1]), Model::new(&game));
             self.against(|tick, prices| model.play(prices, &costs(prices), advice.get(tick))).0
@@ -140,6 +142,6 @@ fn product(case: &Case, policy: &Policy) -> Result<impl FnMut(usize, &[Price]) -
         });
         shell.advance(case.time(tick), &told.collect::<Vec<_>>());
         prices.clone_into(&mut known);
-        shell.done().paths.values().find_map(|path| path.last()).expect("a plan stands").weights[0].region.at()
+        shell.done().paths.values().find_map(|path| path.last()).expect("a plan exists").weights[0].region.at()
     })
 }

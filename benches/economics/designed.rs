@@ -1,8 +1,8 @@
-//! The two files on which the rule was designed: the reference rows say nothing of any others.
+//! Recognises the two trace files used to design the rule. The reference rows apply only to them.
 
 use tidegate::backtest::traces::Availability;
 
-/// Sites, rows and the sum of all counts. Names would not do: files are renamed, and cut.
+/// Fingerprints: sites, rows and the sum of all counts. Names are unreliable, because files get renamed and truncated.
 pub(crate) const FILES: [(usize, usize, u64); 2] = [(6, 13_292, 42_934), (8, 3_895, 16_349)];
 
 pub(crate) fn on(files: &[Availability]) -> bool {

@@ -1,10 +1,10 @@
-//! What was measured, beside what it must be.
+//! Pass/fail gates: each measured value beside its limit.
 
 use tidegate::backtest::tables::Table;
 
 #[derive(Debug, Default)]
 pub(crate) struct Gates {
-    /// Of the traces of the rows that follow.
+    /// Source of the traces for the rows that follow.
     pub(crate) source: &'static str,
     pub(crate) missed: usize,
     rows: Vec<Vec<String>>,

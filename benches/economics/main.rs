@@ -1,4 +1,5 @@
-//! `cargo xtask bench economics`: how close the controller comes to the best in hindsight, gate by gate (`docs/backtest.md`).
+//! `cargo xtask bench economics`: measures how close the controller comes to the hindsight optimum, against pass/fail
+//! gates (`docs/how-to/backtest.md`).
 
 mod adversary;
 mod designed;
@@ -13,7 +14,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use tidegate::backtest::{Error, Options, Policy, Report, Traces};
 
-/// As in the operator's command.
+/// The same allocator as the CLI.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -23,11 +24,11 @@ enum Part {
     Whole,
     /// The first two thirds of the longest file and the first half of every other.
     Tuning,
-    /// The other days.
+    /// The held-out days.
     Rest,
-    /// A shuffled future, and forbidden places that are cheaper.
+    /// Checks with a shuffled future, and with cheaper forbidden locations.
     Conduct,
-    /// Prices that are made against the rule.
+    /// Adversarial prices.
     Adversaries,
     /// 200 services for 45 days, and Rego.
     Speed,
@@ -39,28 +40,29 @@ struct Cli {
     /// A folder of traces; without it a month is generated.
     #[arg(long, value_name = "DIR")]
     traces: Option<PathBuf>,
-    /// Hold all days to the gates of days that were kept aside. That is done anyway with any traces but the two that were tuned on.
+    /// Apply the held-out gates to all days. This is the default for any traces except the two used for tuning.
     #[arg(long)]
     unseen: bool,
-    /// Spot is to be had where a trace counts so many machines.
+    /// Treat spot as available where a trace counts at least this many instances.
     #[arg(long, default_value_t = 1)]
     need: u32,
-    /// Of generated traces, synthetic prices and the draw of short lives: try several to see how far the tails spread.
+    /// Seed for generated traces, synthetic prices and the sampling of short runs. Try several to see how much the
+    /// tails vary.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Only these parts, by commas.
+    /// Run only these parts, comma-separated.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Part>,
-    /// Write the tables and every cell there.
+    /// Write the tables and every cell to this file.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Write one page with plots there.
+    /// Write an HTML page with plots to this file.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Fail if a gate is missed.
     #[arg(long)]
     strict: bool,
-    /// Cargo says so.
+    /// Passed by Cargo.
     #[arg(long, hide = true)]
     bench: bool,
 }

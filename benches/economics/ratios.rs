@@ -10,7 +10,7 @@ use tidegate::backtest::tables::Table;
 use tidegate::backtest::traces::Availability;
 use tidegate::backtest::{Against, Error, Options, Policy, Traces, recipe};
 
-/// Mean, p95 and worst of the model in which the rule was designed, on the two files that `docs/backtest.md` names.
+/// Mean, p95 and worst ratio in the model used to design the rule, on the two files named in `docs/how-to/backtest.md`.
 const REFERENCE: [(&str, [f64; 3]); 3] = [
     (PRODUCT, [1.0535, 1.165, 1.496]),
     ("work-function", [1.0587, 1.204, 1.685]),
@@ -29,7 +29,7 @@ pub(crate) fn study(traces: &Traces, part: Part, options: &Options, policy: &Pol
         };
     }
     if part == Part::Rest {
-        // Carbon of another season too.
+        // Use carbon data from another season too.
         for grid in &mut cut.grids {
             grid.hours.drain(..grid.hours.len() / 2);
         }
@@ -48,7 +48,8 @@ pub(crate) fn reference(study: &Study, gates: &mut Gates) {
     }
 }
 
-/// `aside`: by the gates of days that were not tuned on, which are set for traces at their full length. The table has short lives too.
+/// Checks a study against the gates. `aside` selects the held-out gates, which apply to full-length traces. The table
+/// also covers short runs.
 pub(crate) fn judge(study: &Study, aside: bool, gates: &mut Gates) -> Table {
     let full = |cell: &Cell| {
         study.cells.iter().find(|c| c.origin.trace == cell.origin.trace).is_some_and(|first| first.days == cell.days)
@@ -84,7 +85,7 @@ pub(crate) fn judge(study: &Study, aside: bool, gates: &mut Gates) -> Table {
     Table::new(&title, "player|all|full length|2 days|4 days|8 days|16 days|traces", rows)
 }
 
-/// In the made-up world: on spot machines alone nothing is forbidden.
+/// Runs in the synthetic world, because the spot-only cases forbid nothing.
 pub(crate) fn conduct(traces: &Traces, options: &Options, policy: &Policy, gates: &mut Gates) -> Result<(), Error> {
     let (title, recipes) = recipe::series(traces, options)?.pop().unwrap_or_default();
     let study = Study::run(title, &recipes, policy, &[])?;

@@ -1,5 +1,5 @@
-//! A model of the guarded work function whose forecasts can be held fixed, as the controller's cannot. Adversaries train on
-//! it; what is reported is the controller itself on their traces.
+//! A model of the guarded work function whose forecasts, unlike the controller's, can be held fixed. Adversaries train
+//! against it; the reported results come from the real controller on their traces.
 
 use crate::adversary::TICK;
 use tidegate::backtest::baseline::{Baseline, Player, Walker};
@@ -8,7 +8,7 @@ use tidegate::backtest::{dollars, money};
 use tidegate_domain::{Books, PicoDollars, Spells};
 use tidegate_planner::weigh::{Price, forecast};
 
-/// By tick and site: what the kernel's forecast has against being there, in pico-dollars.
+/// By tick and site: the planner's forecast penalty for being there, in pico-dollars.
 pub(crate) fn advice(trace: &[Vec<Price>], migration: i128) -> Vec<Vec<i128>> {
     let mut books = Books::default();
     let tick = |prices: &Vec<Price>| {
@@ -50,7 +50,7 @@ impl<'a> Model<'a> {
         Self { walker, shadow, migration, unit, work, overflow: 0, lead: 0.0, tracking: false }
     }
 
-    /// One tick; where it is then.
+    /// Plays one tick and returns the resulting site.
     pub(crate) fn play(&mut self, prices: &[Price], row: &[i128], advice: Option<&Vec<i128>>) -> usize {
         let (at, shadow_was, unit) = (self.walker.at, self.shadow.walker.at, self.unit);
         self.walker.see(row);

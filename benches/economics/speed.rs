@@ -1,4 +1,4 @@
-//! How long a large backtest takes, and one answer of Rego.
+//! Times a large backtest and a single Rego evaluation.
 
 use crate::gates::Gates;
 use std::time::Instant;
@@ -14,7 +14,7 @@ const TICK: Millis = Millis(195_000);
 pub(crate) fn all(gates: &mut Gates) -> Result<(), Error> {
     let began = Instant::now();
     let traces = Traces { availability: vec![Availability::generated(1, 6, 45, TICK)], ..Traces::default() };
-    // No two alike, from $0.1 to $24.
+    // All different, from $0.1 to $24.
     let migrations: Vec<f64> =
         (0..SERVICES).map(|n| 0.1 * 240_f64.powf(f64::from(n) / f64::from(SERVICES - 1))).collect();
     let recipes = recipe::spot(&traces, &Options::default(), &migrations);
@@ -25,7 +25,7 @@ pub(crate) fn all(gates: &mut Gates) -> Result<(), Error> {
     rego(gates)
 }
 
-/// A mask is three questions at the least, so that this is an upper bound for one.
+/// A mask takes at least three evaluations, so this is an upper bound for one.
 fn rego(gates: &mut Gates) -> Result<(), Error> {
     let (policy, mut times) = (Policy::shipped()?, Vec::new());
     let mut fleet = fleets::made_up(&[fleets::site("aws", "us-east-1")], 0, &[1.0], TICK);
@@ -33,7 +33,7 @@ fn rego(gates: &mut Gates) -> Result<(), Error> {
         let (name, country) = fleets::site(&format!("service-{n}"), region);
         (fleet.services[0].name, fleet.classes[0].permitted) = (name.provider, Permitted::Only([country].into()));
         let began = Instant::now();
-        assert_eq!(policy.ask(&fleet)?.decisions.len(), 3, "no answer was known");
+        assert_eq!(policy.ask(&fleet)?.decisions.len(), 3, "no decision was cached");
         times.push(began.elapsed().as_secs_f64() * 1e3);
     }
     gates.at_most("Rego, three new decisions together: p99, ms", quantile(&mut times, 990).unwrap_or(f64::MAX), 1.0);

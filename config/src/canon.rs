@@ -1,5 +1,5 @@
-//! The canonical encoding of a fleet, and its hash. Every struct is taken apart in full, so that a new field cannot be
-//! forgotten; lengths stand before texts and lists, so that no two fleets share an encoding.
+//! The canonical encoding of a fleet, and its hash. Every struct is destructured exhaustively so that no new field is
+//! missed. Strings and lists are length-prefixed so that the encoding is unambiguous.
 
 use tidegate_domain::{
     Area, Budget, Check, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, FreezeWindow,
@@ -7,10 +7,10 @@ use tidegate_domain::{
     UserPath, Vantage, Workload,
 };
 
-/// Version of the encoding; a change of the encoding changes every revision and must raise it.
+/// Encoding version. Increase it with any change to the encoding, which changes every revision.
 const VERSION: u64 = 1;
 
-/// SHA-256 of the canonical encoding, the revision itself left out.
+/// SHA-256 of the canonical encoding, excluding the revision itself.
 pub(crate) fn revision(fleet: &Fleet) -> Revision {
     let mut out = Out(Vec::with_capacity(4096));
     out.number(VERSION);
@@ -96,7 +96,8 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
         o.text(jurisdiction.as_str());
     });
     rules_into(rules, out);
-    // Last, and only where there is any: everything before it ends by itself, and revisions of fleets without stay.
+    // Appended last and only if present, so that fleets without these keep their revisions. Everything before is
+    // self-delimiting.
     let user_paths: Vec<(usize, &UserPath)> =
         services.iter().enumerate().filter_map(|(i, s)| Some((i, s.check.user_path.as_ref()?))).collect();
     if !apis.is_empty() || !user_paths.is_empty() || economics.is_some() {
@@ -118,7 +119,7 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
     }
 }
 
-/// Adds nothing for a fleet without clusters, whose revision stays as it was.
+/// Adds nothing for a fleet without clusters, so its revision is unchanged.
 fn kubernetes_into(fleet: &Fleet, out: &mut Out) {
     for (thing, keys) in crate::facts::kubernetes::facts(fleet) {
         out.text(&thing);
@@ -259,7 +260,7 @@ fn service(out: &mut Out, service: &Service) {
 }
 
 fn check_into(check: &Check, out: &mut Out) {
-    // Of a service; a provider's API has none.
+    // `user_path` is encoded separately: services have one, provider APIs do not.
     let Check { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
     match kind {
         CheckKind::Tcp => out.number(0_u64),

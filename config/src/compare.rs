@@ -1,8 +1,8 @@
-//! What a reload would change, in the words that a person must read before it happens. Owns the guard against losing
-//! a class or many endpoints by a slip; refuses to decide whether a widening is right: it prints it.
+//! Describes what a reload would change, and guards against accidentally removing a class or many endpoints.
 //!
-//! Everything is compared (`facts`). What may now be served where it could not be before is named besides, as a
-//! widening: a class's own set, a request that another class takes now, a place or a client group under another law.
+//! Every key is compared (see `facts`). Widenings, where traffic may be served somewhere new, are also listed
+//! separately for the operator to review: a larger permitted set, requests that match another class, or a region or
+//! client group in another jurisdiction.
 
 use crate::facts::{self, endpoint_fact, facts};
 use crate::fault::{Fault, Severity};
@@ -10,40 +10,41 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::{Bps, ClassIx, ClassMatch, Cluster, Fleet, Permitted, Service};
 
-/// The largest part of the endpoints that a reload drops without `--yes-remove`.
+/// Largest share of endpoints that a reload may remove without `--yes-remove`.
 const REMOVE_MAX_BPS: u64 = 2_500;
 
-/// The differences between two fleets. Names only: indexes of the two differ.
+/// The differences between two fleets, by name because their indexes differ.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Change {
     /// Whether the two have the same revision.
     pub same: bool,
-    /// `service/class` that no longer exists.
+    /// Removed classes, as `service/class`.
     pub dropped_classes: Vec<String>,
-    /// `service/class` that is new.
+    /// New classes, as `service/class`.
     pub added_classes: Vec<String>,
-    /// Endpoints of the old fleet.
+    /// Number of endpoints in the old fleet.
     pub endpoints_before: usize,
-    /// Endpoints whose address the new fleet no longer serves from, as `name (host:port)`.
+    /// Endpoints whose address is not in the new fleet, as `name (host:port)`.
     pub removed_endpoints: Vec<String>,
-    /// Endpoints with an address that the old fleet did not serve from.
+    /// Endpoints whose address was not in the old fleet.
     pub added_endpoints: Vec<String>,
-    /// `worker in cluster`: replicas there would keep running unobserved, beside their replacements.
+    /// Workers removed from a cluster, as `worker in cluster`. Their replicas would keep running unobserved alongside
+    /// their replacements.
     pub abandoned_workers: Vec<String>,
-    /// What may now be somewhere it could not be before, as sentences.
+    /// Messages describing traffic that may now be served somewhere new.
     pub widenings: Vec<String>,
-    /// What may no longer be somewhere it could be before, as sentences.
+    /// Messages describing traffic that may no longer be served somewhere.
     pub narrowings: Vec<String>,
-    /// Any other thing that is new, as `Region aws/us-east-1`.
+    /// Other new objects, such as `Region aws/us-east-1`.
     pub added: Vec<String>,
-    /// Any other thing that is gone.
+    /// Other removed objects.
     pub removed: Vec<String>,
-    /// What a key says now, and what it said: `class payroll/eu priority: 0 -> 1`.
+    /// Changed keys, such as `class payroll/eu priority: 0 -> 1`.
     pub changes: Vec<String>,
 }
 
 impl Change {
-    /// The part of the old endpoints that is removed.
+    /// The share of the old endpoints that is removed.
     #[must_use]
     pub fn removed_share(&self) -> Bps {
         if self.endpoints_before == 0 {
@@ -104,15 +105,15 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
     if !change.same
         && change == (Change { same: false, endpoints_before: change.endpoints_before, ..Change::default() })
     {
-        // An empty answer would read as no change. The facts are complete, so this stands for an order alone.
+        // An empty result would look like no change. The facts cover every key, so only the order can differ.
         change
             .changes
-            .push(format!("the order in which things are declared (revision {} -> {})", old.revision, new.revision));
+            .push(format!("the order of declarations (revision {} -> {})", old.revision, new.revision));
     }
     change
 }
 
-/// Where each request of a service may be served, before and after: another class may take it now.
+/// Compares where each kind of request may be served, because it may now match another class.
 fn requests(was: (&Fleet, &Service), is: (&Fleet, &Service), change: &mut Change) {
     let told = |service: &Service, fleet: &Fleet| -> BTreeMap<ClassMatch, ClassIx> {
         service.classes.iter().map(|c| (fleet.classes[c.at()].matched_by.clone(), *c)).collect()
@@ -132,8 +133,7 @@ fn requests(was: (&Fleet, &Service), is: (&Fleet, &Service), change: &mut Change
     );
 }
 
-/// One sort of request: which class took it, which takes it now. Where it is the same class, that class's own line
-/// has said what widens.
+/// Compares the old and new class of one kind of request. If the class is the same, its own entry reports any widening.
 fn taken(
     what: &str,
     (was, then): ((&Fleet, &Service), Option<ClassIx>),
@@ -161,7 +161,7 @@ fn taken(
     }
 }
 
-/// Where a request may be served that `class` takes; without one, where every class of the service may be.
+/// Where a request of `class` may be served; without a class, the intersection over all classes of the service.
 fn reach((fleet, service): (&Fleet, &Service), class: Option<ClassIx>) -> Permitted {
     let of = |c: &ClassIx| fleet.classes[c.at()].permitted.clone();
     match class {
@@ -181,7 +181,7 @@ fn within(inner: &Permitted, outer: &Permitted) -> bool {
     }
 }
 
-/// Places and edges that are said to stand under another law than before, and classes that clients may now choose.
+/// Finds regions, client groups and clusters whose jurisdiction changed, and classes that clients may now choose.
 fn laws(old: &Fleet, new: &Fleet, change: &mut Change) {
     for region in &new.regions {
         let was = old.region(&region.name).map(|r| old.regions[r.at()].jurisdiction);
@@ -220,7 +220,7 @@ fn laws(old: &Fleet, new: &Fleet, change: &mut Change) {
     }
 }
 
-/// Every key of everything, so that no difference is left unsaid.
+/// Compares every key of every object, so that no difference is missed.
 fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
     let (before, after) = (facts(old), facts(new));
     // Classes and endpoints have lists of their own.
@@ -230,7 +230,7 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
     for (thing, keys) in &after {
         let Some(was) = before.get(thing) else { continue };
         for (key, value) in keys {
-            // A permitted set is told as a widening or narrowing.
+            // Changes to a permitted set are reported as widenings or narrowings.
             let told = key == "permitted";
             match was.get(key) {
                 Some(before) if before != value && !told => {
@@ -242,14 +242,15 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
     }
 }
 
-/// Refuses a reload that drops a class, a cluster of a worker, or more than 25 % of the endpoints, unless `yes_remove`.
+/// Rejects a reload that removes a class, a worker's cluster, or more than 25 % of the endpoints, unless `yes_remove`
+/// is set.
 ///
 /// # Errors
-/// Every reason to refuse. Nothing was changed; a person repeats it with `--yes-remove`.
+/// Returns every violation.
 pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Fault>> {
     let mut faults = Vec::new();
     let mut refuse = |key: &str, what: String| {
-        let (mend, severity) = ("put it back, or repeat with --yes-remove".to_owned(), Severity::Error);
+        let (mend, severity) = ("restore it, or repeat with --yes-remove".to_owned(), Severity::Error);
         faults.push(Fault { file: String::new(), line: None, key: key.to_owned(), what, mend, severity });
     };
     for class in &change.dropped_classes {

@@ -1,5 +1,5 @@
-//! The file that the agents of one database and the servers share: a single document of kind `Database`. It is no part of a fleet's
-//! directory: `docs/decisions/0101-a-server-drives-databases-by-their-own-files.md`.
+//! The file shared by a database's agents and the servers: a single document of kind `Database`. It is kept outside the
+//! fleet's directory (`docs/how-to/databases.md`).
 
 use crate::fault::{Faults, Sink, Src};
 use crate::parse;
@@ -12,74 +12,73 @@ use std::path::Path;
 use std::sync::Arc;
 use tidegate_domain::{MemberId, MilliRps, Millis, Name, RegionName};
 
-/// Highest number of a member.
+/// Highest allowed member number.
 const NUMBER_MAX: u8 = 63;
-/// Two heartbeats.
+/// Smallest allowed `lagMax`: two heartbeats.
 const LAG_LEAST: Millis = Millis(1_000);
 
 /// A replicated database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Database {
-    /// Its name.
     pub name: Name,
-    /// For how many standbys a write waits; 0: for none, so that a failover may lose what was written last.
+    /// Number of standbys that must have a write before it is acknowledged. With 0, a failover may lose the latest
+    /// writes.
     pub quorum: u8,
-    /// The most that a standby may lack and be promoted without a person; none: the usual.
+    /// Maximum lag of a standby for automatic promotion; `None` for the default.
     pub lag_max: Option<Millis>,
-    /// The class of the fleet whose permitted set holds for its data, as `payroll/eu`: a server needs it.
+    /// The class whose residency rules apply to the data, such as `payroll/eu`. Required by servers.
     pub class: Option<String>,
-    /// What its primary has to carry; none: every member suffices.
+    /// The load that the primary must handle. If `None`, every member has enough capacity.
     pub load: Option<MilliRps>,
-    /// At least one, as they stand in the file: of equals the first is preferred.
+    /// At least one member, in file order. Ties are broken in favour of the first.
     pub members: Vec<DatabaseMember>,
-    /// Where proxies listen for its clients.
+    /// Proxy listeners for the database's clients.
     pub routes: DatabaseRoutes,
 }
 
-/// The TCP listeners that proxies open for a database; none: its clients come to the members' doors themselves.
+/// The TCP listeners that proxies open for a database. Without any, clients connect to the members directly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DatabaseRoutes {
-    /// Leads to the primary.
+    /// Routes to the primary.
     pub writer: Option<SocketAddr>,
-    /// Leads to standbys.
+    /// Routes to standbys.
     pub reader: Option<SocketAddr>,
 }
 
 impl DatabaseRoutes {
-    /// The ports that they take at a proxy.
+    /// The proxy ports that the routes use.
     pub fn ports(self) -> impl Iterator<Item = u16> {
         self.writer.into_iter().chain(self.reader).map(|address| address.port())
     }
 }
 
-/// One PostgreSQL of it, and how it is reached.
+/// One PostgreSQL instance and its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseMember {
-    /// Its number, never given to another later.
+    /// The member's number, which must never be reused.
     pub id: MemberId,
-    /// Its name.
     pub name: Name,
     /// `https://HOST:PORT` of its agent.
     pub agent: String,
-    /// `HOST:PORT` of its writers' door.
+    /// `HOST:PORT` for writers.
     pub writer: String,
-    /// `HOST:PORT` of its standbys' door.
+    /// `HOST:PORT` for replication to standbys.
     pub replication: String,
-    /// `HOST:PORT` of its readers' door; none: the reader route leaves it out.
+    /// `HOST:PORT` for readers. Without it, the reader route skips this member.
     pub reader: Option<String>,
-    /// The region of the fleet where it stands: a server needs it.
+    /// The member's region in the fleet. Required by servers.
     pub region: Option<RegionName>,
-    /// What it can carry.
+    /// The load that it can handle.
     pub capacity: Option<MilliRps>,
 }
 
 impl Database {
-    /// The member of this name.
+    /// Finds a member by name.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<&DatabaseMember> {
         self.members.iter().find(|m| m.name.as_str() == name)
     }
-    /// The member of this number.
+    /// Finds a member by number.
     #[must_use]
     pub fn member(&self, id: MemberId) -> Option<&DatabaseMember> {
         self.members.iter().find(|m| m.id == id)
@@ -89,7 +88,7 @@ impl Database {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Spec {
-    /// How many standbys hold a write before it is acknowledged.
+    /// Number of standbys that must have a write before it is acknowledged.
     writes_wait_for: At<u8>,
     lag_max: Option<At<String>>,
     class: Option<At<String>>,
@@ -118,10 +117,10 @@ struct Member {
     capacity: Option<At<String>>,
 }
 
-/// Reads the file at `path`.
+/// Loads the database file at `path`.
 ///
 /// # Errors
-/// Everything that is wrong with it. Nothing was changed.
+/// Returns all errors in the file.
 pub fn load_database(path: &Path) -> Result<Database, Faults> {
     let mut sink = Sink::default();
     let database = file(path, &mut sink);
@@ -129,10 +128,10 @@ pub fn load_database(path: &Path) -> Result<Database, Faults> {
     database.ok_or_else(|| Faults { faults: Vec::new() })
 }
 
-/// Reads every `.yaml` file of a folder, for a server that drives these databases: each says where its data may be and where its members stand.
+/// Loads every `.yaml` file in a directory for a server, which also requires `class` and each member's `region`.
 ///
 /// # Errors
-/// Everything that is wrong with them. Nothing was changed.
+/// Returns all errors in the files.
 pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Faults> {
     let (mut sink, mut all) = (Sink::default(), Vec::<Database>::new());
     let entries = std::fs::read_dir(dir).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
@@ -150,18 +149,18 @@ pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Faults> {
         let Some(database) = file(&path, &mut sink) else { continue };
         let shown = path.display().to_string();
         if database.class.is_none() {
-            sink.file(&shown, "spec.class is missing", "name the class whose permitted set holds, as in `payroll/eu`");
+            sink.file(&shown, "spec.class is missing", "name the class whose residency rules apply, such as `payroll/eu`");
         }
         for member in database.members.iter().filter(|member| member.region.is_none()) {
             let what = format!("{} has no region", member.name);
-            sink.file(&shown, what, "name the region of the fleet where it stands, as in `aws/eu-central-1`");
+            sink.file(&shown, what, "name the member's region in the fleet, such as `aws/eu-central-1`");
         }
         if all.iter().any(|other| other.name == database.name) {
-            sink.file(&shown, format!("the database `{}` stands in two files", database.name), "keep one of the two");
+            sink.file(&shown, format!("the database `{}` is declared in two files", database.name), "remove one of them");
         }
         for port in database.routes.ports() {
             if let Some(other) = all.iter().find(|other| other.routes.ports().any(|taken| taken == port)) {
-                let what = format!("spec.routes: port {port} is taken by the database `{}`", other.name);
+                let what = format!("spec.routes: port {port} is already used by the database `{}`", other.name);
                 sink.file(&shown, what, "choose another port");
             }
         }
@@ -176,7 +175,7 @@ fn file(path: &Path, sink: &mut Sink) -> Option<Database> {
     let size = std::fs::metadata(path).map_or(0, |about| about.len());
     let text = match std::fs::read_to_string(path) {
         _ if size > FILE_MAX_BYTES as u64 => {
-            sink.file(&shown, format!("{size} bytes are too many"), "name the file of one database");
+            sink.file(&shown, format!("the file is too large ({size} bytes)"), "check that this is a database file");
             None
         }
         Ok(text) => Some(text),
@@ -191,14 +190,14 @@ fn file(path: &Path, sink: &mut Sink) -> Option<Database> {
 fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
     let documents = parse::split(text);
     let [(offset, text)] = documents.as_slice() else {
-        sink.file(file, format!("{} documents", documents.len()), "write one document of `kind: Database`");
+        sink.file(file, format!("found {} documents", documents.len()), "write one document of `kind: Database`");
         return None;
     };
     let src = Src { file: Arc::from(file), offset: *offset };
     for (key, wanted) in [("apiVersion", API_VERSION), ("kind", "Database")] {
         let (line, found) = parse::top(text, key).unwrap_or((1, "nothing"));
         if found != wanted {
-            sink.error(&src, line, key, format!("`{found}` stands here"), &format!("write `{wanted}`"));
+            sink.error(&src, line, key, format!("found `{found}`"), &format!("write `{wanted}`"));
             return None;
         }
     }
@@ -207,24 +206,24 @@ fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
     lower(documents.pop()?, sink)
 }
 
-/// A load as people write it, where one is.
+/// Parses an optional load.
 fn load(at: Option<&At<String>>, key: &str, src: &Src, sink: &mut Sink) -> Option<MilliRps> {
     let at = at?;
     let wrong =
-        |wanted| sink.error(src, at.line, key, format!("`{}` is no load", at.value), &format!("write {wanted}"));
+        |wanted| sink.error(src, at.line, key, format!("`{}` is not a valid load", at.value), &format!("write {wanted}"));
     units::load(&at.value).map_err(wrong).ok()
 }
 
 fn lag(at: &At<String>, src: &Src, sink: &mut Sink) -> Option<Millis> {
     let lag = units::duration(&at.value).ok().filter(|lag| *lag >= LAG_LEAST);
     if lag.is_none() {
-        let mend = format!("write a duration of {LAG_LEAST} or more, as in `30s`; to lose nothing, set writesWaitFor");
-        sink.error(src, at.line, "spec.lagMax", format!("`{}` is no lag that can be told", at.value), &mend);
+        let mend = format!("write a duration of {LAG_LEAST} or more, such as `30s`; to prevent any loss, set writesWaitFor");
+        sink.error(src, at.line, "spec.lagMax", format!("`{}` is not a measurable lag", at.value), &mend);
     }
     lag
 }
 
-/// What only a server needs of a member.
+/// Parses a member's region and capacity, which only servers use.
 fn place(member: &Member, load_known: bool, src: &Src, sink: &mut Sink) -> (Option<RegionName>, Option<MilliRps>) {
     let region = member.region.as_ref().and_then(|at| {
         let wrong = |e: tidegate_domain::NameError| {
@@ -233,8 +232,8 @@ fn place(member: &Member, load_known: bool, src: &Src, sink: &mut Sink) -> (Opti
         RegionName::new(&at.value).map_err(wrong).ok()
     });
     if load_known && member.capacity.is_none() {
-        let mend = "say what it can carry, as in `500 rps`, or leave spec.load out";
-        sink.error(src, member.name.line, "spec.members.capacity", "missing, though the load is known", mend);
+        let mend = "set a capacity such as `500 rps`, or remove spec.load";
+        sink.error(src, member.name.line, "spec.members.capacity", "required because spec.load is set", mend);
     }
     (region, load(member.capacity.as_ref(), "spec.members.capacity", src, sink))
 }
@@ -245,8 +244,8 @@ fn routes(spec: &Spec, src: &Src, sink: &mut Sink) -> DatabaseRoutes {
         let at = at?;
         let address = at.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
         if address.is_none() {
-            let what = format!("`{}` is no address to listen at", at.value);
-            sink.error(src, at.line, key, what, "write IP:PORT, as in `127.0.0.1:6432`");
+            let what = format!("`{}` is not a valid listen address", at.value);
+            sink.error(src, at.line, key, what, "write IP:PORT, such as `127.0.0.1:6432`");
         }
         address
     };
@@ -255,10 +254,10 @@ fn routes(spec: &Spec, src: &Src, sink: &mut Sink) -> DatabaseRoutes {
         DatabaseRoutes { writer: listen(writer.as_ref(), "spec.routes.writer"), reader: listen(reader.as_ref(), key) };
     if let Some((at, address)) = reader.as_ref().zip(routes.reader) {
         if routes.writer.is_some_and(|writer| writer.port() == address.port()) {
-            sink.error(src, at.line, key, "the writer route has this port", "choose another port");
+            sink.error(src, at.line, key, "the writer route already uses this port", "choose another port");
         }
         if spec.members.iter().all(|member| member.reader.is_none()) {
-            sink.error(src, at.line, key, "it leads to no member", "give members their `reader: HOST:PORT`");
+            sink.error(src, at.line, key, "no member accepts readers", "set `reader: HOST:PORT` on the members");
         }
     }
     routes
@@ -277,23 +276,23 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
         let (region, capacity) = place(&member, spec.load.is_some(), &src, sink);
         let Member { name: called, number, agent, writer, replication, reader, region: _, capacity: _ } = member;
         if number.value > NUMBER_MAX || !numbers.insert(number.value) {
-            let mend = format!("give it a number from 0 to {NUMBER_MAX} that no other member has, nor had before");
-            let what = format!("the number {} cannot be its own", number.value);
+            let mend = format!("use a number from 0 to {NUMBER_MAX} that no other member has or has had");
+            let what = format!("the number {} is a duplicate or out of range", number.value);
             sink.error(&src, number.line, "spec.members.number", what, &mend);
         }
         if !known.insert(called.value.clone()) {
-            let what = format!("`{}` stands twice", called.value);
-            sink.error(&src, called.line, "spec.members.name", what, "keep one of the two");
+            let what = format!("`{}` is declared twice", called.value);
+            sink.error(&src, called.line, "spec.members.name", what, "remove or rename one of them");
         }
         if !agent.value.starts_with("https://") && !agent.value.starts_with("http://") {
-            let what = format!("`{}` does not say how to speak", agent.value);
+            let what = format!("`{}` has no http or https scheme", agent.value);
             sink.error(&src, agent.line, "spec.members.agent", what, "write https://HOST:PORT");
         }
         let doors = [(&writer, "spec.members.writer"), (&replication, "spec.members.replication")];
         for (at, key) in doors.into_iter().chain(reader.iter().map(|at| (at, "spec.members.reader"))) {
             let port = at.value.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
             if port.is_none_or(|(host, port)| host.is_empty() || port == 0 || host.contains(['/', '\'', ' '])) {
-                sink.error(&src, at.line, key, format!("`{}` is no address", at.value), "write HOST:PORT");
+                sink.error(&src, at.line, key, format!("`{}` is not a valid address", at.value), "write HOST:PORT");
             }
         }
         let (id, agent) = (MemberId(number.value), agent.value);
@@ -303,7 +302,7 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
     }
     let (quorum, standbys) = (spec.writes_wait_for, members.len().saturating_sub(1));
     if usize::from(quorum.value) > standbys {
-        let what = format!("writes would wait for {} standbys, and there are {standbys}", quorum.value);
+        let what = format!("writes would wait for {} standbys, but there are only {standbys}", quorum.value);
         sink.error(&src, quorum.line, "spec.writesWaitFor", what, "lower it, or add members");
     }
     let class = spec.class.map(|class| class.value);
@@ -340,18 +339,18 @@ mod tests {
     #[test]
     fn every_fault_is_told_with_its_place_and_mend() {
         for (from, to, words) in [
-            ("number: 1", "number: 0", "db.yaml:8: spec.members.number: the number 0 cannot be its own; give it"),
-            ("name: pg-b", "name: pg-a", "db.yaml:8: spec.members.name: `pg-a` stands twice"),
-            ("https://b:8410", "b:8410", "db.yaml:8: spec.members.agent: `b:8410` does not say how to speak"),
-            ("\"b:5432\"", "\"b\"", "db.yaml:8: spec.members.writer: `b` is no address; write HOST:PORT"),
+            ("number: 1", "number: 0", "db.yaml:8: spec.members.number: the number 0 is a duplicate or out of range; use a"),
+            ("name: pg-b", "name: pg-a", "db.yaml:8: spec.members.name: `pg-a` is declared twice"),
+            ("https://b:8410", "b:8410", "db.yaml:8: spec.members.agent: `b:8410` has no http or https scheme"),
+            ("\"b:5432\"", "\"b\"", "db.yaml:8: spec.members.writer: `b` is not a valid address; write HOST:PORT"),
             ("writesWaitFor: 1", "writesWaitFor: 2", "db.yaml:5: spec.writesWaitFor: writes would wait for 2 standbys"),
-            ("  members:", "  lagMax: 200ms\n  members:", "db.yaml:6: spec.lagMax: `200ms` is no lag"),
-            ("writesWaitFor", "writeWaitsFor", "`writeWaitsFor` is no key here"),
-            ("  members:", "  routes: { writer: \"db:1\" }\n  members:", "db.yaml:6: spec.routes.writer: `db:1` is no"),
-            ("  members:", "  routes: { reader: \"[::]:1\" }\n  members:", "spec.routes.reader: it leads to no member"),
-            ("  members:", "  routes: { writer: \"[::]:1\", reader: \"[::1]:1\" }\n  members:", "route has this port"),
-            ("number: 1", "number: 1, reader: b", "db.yaml:8: spec.members.reader: `b` is no address"),
-            ("kind: Database", "kind: Service", "db.yaml:2: kind: `Service` stands here; write `Database`"),
+            ("  members:", "  lagMax: 200ms\n  members:", "db.yaml:6: spec.lagMax: `200ms` is not a measurable lag"),
+            ("writesWaitFor", "writeWaitsFor", "unknown key `writeWaitsFor`"),
+            ("  members:", "  routes: { writer: \"db:1\" }\n  members:", "db.yaml:6: spec.routes.writer: `db:1` is not"),
+            ("  members:", "  routes: { reader: \"[::]:1\" }\n  members:", "spec.routes.reader: no member accepts readers"),
+            ("  members:", "  routes: { writer: \"[::]:1\", reader: \"[::1]:1\" }\n  members:", "route already uses this port"),
+            ("number: 1", "number: 1, reader: b", "db.yaml:8: spec.members.reader: `b` is not a valid address"),
+            ("kind: Database", "kind: Service", "db.yaml:2: kind: found `Service`; write `Database`"),
         ] {
             let found = faults(&GOOD.replace(from, to));
             assert!(found.contains(words), "{from} -> {to}: {found}");
@@ -378,10 +377,10 @@ mod tests {
         let found = load_databases(dir.path()).unwrap_err().to_string();
         for words in [
             "b.yaml: spec.class is missing; name the class",
-            "b.yaml: pg-b has no region; name the region",
-            "b.yaml: the database `payroll` stands in two files",
-            "c.yaml: spec.routes: port 6432 is taken by the database `payroll`",
-            "c.yaml:10: spec.members.capacity: missing, though the load is known; say what",
+            "b.yaml: pg-b has no region; name the member's region",
+            "b.yaml: the database `payroll` is declared in two files",
+            "c.yaml: spec.routes: port 6432 is already used by the database `payroll`",
+            "c.yaml:10: spec.members.capacity: required because spec.load is set; set a capacity",
             "c.yaml:10: spec.members.region: ",
         ] {
             assert!(found.contains(words), "{words}: {found}");

@@ -1,5 +1,5 @@
-//! A fleet as a list of plain facts, for comparison: what each thing is called and what each of its keys says, in the
-//! words of the files. Every struct is taken apart in full, so that a new field cannot be forgotten. Refuses to judge.
+//! Flattens a fleet into named objects with key-value pairs, spelled as in the files, for comparison. Every struct is
+//! destructured exhaustively so that no new field is missed.
 
 mod economics;
 pub(crate) mod kubernetes;
@@ -11,11 +11,11 @@ use tidegate_domain::{
     Vantage,
 };
 
-/// What one thing's keys say, in a fixed order of keys.
+/// One object's keys and values, in sorted order.
 pub(crate) type Keys = BTreeMap<String, String>;
 
-/// Everything that a fleet says, by what it says it of: `Region aws/us-east-1`, `class payroll/eu`, `Rules`. Endpoints
-/// are named by what a connection sees, so that a derived name does not make two of one.
+/// All objects of a fleet by name, such as `Region aws/us-east-1`, `class payroll/eu` or `Rules`. Endpoints are keyed
+/// by address, so that a changed derived name is not a new endpoint.
 pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     let Fleet {
         economics,
@@ -69,12 +69,12 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     all
 }
 
-/// The fact of a class, from its full name.
+/// The object name of a class.
 fn class_fact(full: &str) -> String {
     format!("class {full}")
 }
 
-/// The fact of an endpoint: service, region and address.
+/// The object name of an endpoint: its address, service and region.
 pub(crate) fn endpoint_fact(endpoint: &Endpoint, fleet: &Fleet) -> String {
     let Endpoint { name, service, region, host, port } = endpoint;
     let (service, region) = (&fleet.services[service.at()].name, &fleet.regions[region.at()].name);
@@ -82,7 +82,7 @@ pub(crate) fn endpoint_fact(endpoint: &Endpoint, fleet: &Fleet) -> String {
     format!("endpoint {address} of {service} in {region}")
 }
 
-/// A permitted set as a person reads it.
+/// Formats a permitted set.
 pub(crate) fn permitted(permitted: &Permitted) -> String {
     match permitted {
         Permitted::Anywhere => "anywhere".to_owned(),
@@ -90,7 +90,7 @@ pub(crate) fn permitted(permitted: &Permitted) -> String {
     }
 }
 
-/// What selects a class, as in `x-residency-class: eu`.
+/// Formats a class selector, such as `x-residency-class: eu`.
 pub(crate) fn matched(matched_by: &ClassMatch) -> String {
     match matched_by {
         ClassMatch::Header { name, value } => format!("header `{name}: {value}`"),
@@ -106,7 +106,7 @@ fn listed<T: ToString>(items: impl Iterator<Item = T>) -> String {
     items.map(|i| i.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// An amount that is not negative as the files write it, unrounded: `$0.087`.
+/// Formats a non-negative amount without rounding, as in the files: `$0.087`.
 #[must_use]
 pub fn money(PicoDollars(pico): PicoDollars) -> String {
     let (whole, part) = (pico / 1_000_000_000_000, pico % 1_000_000_000_000);
@@ -124,7 +124,7 @@ fn api_status(api: &ProviderApi) -> String {
         CheckKind::Tcp | CheckKind::Grpc { .. } => format!("{host}:{port}"),
     };
     format!(
-        "{url} (every {} ms, within {} ms, failing after {unhealthy_after}, well after {healthy_after})",
+        "{url} (every {} ms, within {} ms, failing after {unhealthy_after}, healthy after {healthy_after})",
         interval.0, timeout.0
     )
 }
@@ -132,7 +132,7 @@ fn api_status(api: &ProviderApi) -> String {
 fn region(region: &Region, fleet: &Fleet) -> Keys {
     let Region {
         name: _,
-        provider: _, // a part of the name
+        provider: _, // part of the name
         jurisdiction,
         area,
         zone,
@@ -197,7 +197,7 @@ fn asked(user_path: &UserPath) -> String {
 fn class(class: &Class, fleet: &Fleet) -> Keys {
     let Class {
         name: _,
-        service: _, // a part of the full name
+        service: _, // part of the full name
         permitted: places,
         matched_by,
         client_can_set,

@@ -1,37 +1,35 @@
-//! A fault of configuration: where it stands, what is wrong and how to mend it. Owns the wording's shape; refuses to
-//! drop one: callers get all of them, sorted by place.
+//! Configuration diagnostics: position, problem and hint. Callers get all of them, sorted by position.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// How bad a fault is.
+/// Severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// The configuration is refused.
+    /// The configuration is rejected.
     Error,
-    /// The configuration is taken; a person should look.
+    /// The configuration is accepted, but should be reviewed.
     Warning,
 }
 
-/// One fault, with its mend.
+/// One error or warning, with a hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// Path of the file relative to the configuration's directory; empty where the fault is of the whole fleet.
+    /// File path relative to the configuration directory; empty for a fleet-wide diagnostic.
     pub file: String,
-    /// Line in the file, from 1; none where the fault has no line.
+    /// One-based line number, if known.
     pub line: Option<usize>,
-    /// Path of the key within its document, as in `spec.classes[0].permitted`.
+    /// Key path within the document, such as `spec.classes[0].permitted`.
     pub key: String,
-    /// What is wrong.
+    /// Description of the problem.
     pub what: String,
-    /// What to do about it.
+    /// Suggested fix.
     pub mend: String,
-    /// Whether it stops the configuration.
     pub severity: Severity,
 }
 
 impl fmt::Display for Fault {
-    /// `file:line: key: what; mend`, without the parts that are not known.
+    /// Formats as `file:line: key: problem; hint`, omitting unknown parts.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.file.is_empty() {
             write!(f, "{}:", self.file)?;
@@ -47,15 +45,15 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Everything that is wrong with a configuration. Nothing was changed; trying again helps only after a mend.
+/// All diagnostics of a rejected configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Faults {
-    /// At least one of severity [`Severity::Error`], sorted by file and line; the warnings stand among them.
+    /// Errors and warnings sorted by file and line, including at least one [`Severity::Error`].
     pub faults: Vec<Fault>,
 }
 
 impl Faults {
-    /// How many of the faults are errors.
+    /// Number of diagnostics that are errors.
     #[must_use]
     pub fn errors(&self) -> usize {
         self.faults.iter().filter(|f| f.severity == Severity::Error).count()
@@ -76,15 +74,15 @@ impl fmt::Display for Faults {
 }
 impl std::error::Error for Faults {}
 
-/// Where a document begins.
+/// The position of a document in its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Src {
     pub(crate) file: Arc<str>,
-    /// Lines of the file before the document's text.
+    /// Number of lines before the document.
     pub(crate) offset: usize,
 }
 
-/// Collects faults while the work goes on.
+/// Collects diagnostics during validation.
 #[derive(Debug, Default)]
 pub(crate) struct Sink {
     faults: Vec<Fault>,
@@ -97,7 +95,7 @@ impl Sink {
     pub(crate) fn warn(&mut self, src: &Src, line: usize, key: &str, what: impl Into<String>, mend: &str) {
         self.push(Severity::Warning, src, line, key, what.into(), mend);
     }
-    /// A fault of the whole fleet; `at` is where a person would go on, the last document of the kind.
+    /// Adds a fleet-wide diagnostic. `at` is the most useful position: the last document of that kind.
     pub(crate) fn whole(
         &mut self,
         severity: Severity,
@@ -110,7 +108,7 @@ impl Sink {
         let (src, line) = at.unwrap_or((&nowhere, 0));
         self.push(severity, src, line, key, what.into(), mend);
     }
-    /// An error of a file as such.
+    /// Adds an error about a whole file.
     pub(crate) fn file(&mut self, file: &str, what: impl Into<String>, mend: &str) {
         self.push(Severity::Error, &Src { file: Arc::from(file), offset: 0 }, 0, "", what.into(), mend);
     }
@@ -119,7 +117,7 @@ impl Sink {
         let (file, key, mend) = (src.file.to_string(), key.to_owned(), mend.to_owned());
         self.faults.push(Fault { file, line, key, what, mend, severity });
     }
-    /// The warnings where nothing is wrong, else everything.
+    /// Returns the warnings, or all diagnostics if there is an error.
     pub(crate) fn finish(mut self) -> Result<Vec<Fault>, Faults> {
         self.faults.sort_by(|a, b| (&a.file, a.line, &a.key, &a.what).cmp(&(&b.file, b.line, &b.key, &b.what)));
         self.faults.dedup();

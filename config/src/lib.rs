@@ -1,8 +1,8 @@
-//! Configuration: a directory of YAML and Rego files → a validated [`Fleet`], the whole or nothing.
+//! Loads a directory of YAML and Rego files into a validated [`Fleet`], all or nothing.
 //!
-//! Owns the files' format (`apiVersion: tidegate/v1`), every check of shape and meaning, the revision, the comparison
-//! of two fleets and the shipped example. Refuses unknown keys, values that would be rounded, and to decide anything
-//! about traffic; it never evaluates the policy texts that it hands on.
+//! This crate defines the file format (`apiVersion: tidegate/v1`), validation, the revision hash, fleet comparison and
+//! the shipped example. Unknown keys and values that would need rounding are rejected. Policy files are passed on
+//! without being evaluated.
 
 mod canon;
 mod compare;
@@ -30,46 +30,45 @@ use fault::Sink;
 use raw::Raw;
 use tidegate_domain::Fleet;
 
-/// The version that every document states.
+/// The `apiVersion` of every document.
 pub const API_VERSION: &str = "tidegate/v1";
 
-/// The shipped policy; used where a fleet names none.
+/// The built-in policy, used when a fleet has none.
 pub const DEFAULT_POLICY: &str = include_str!("../policy/residency.rego");
 
-/// The shipped policy's own tests.
+/// Tests of the built-in policy.
 pub const DEFAULT_POLICY_TESTS: &str = include_str!("../policy/residency_test.rego");
 
-/// Largest file that is read, in bytes.
+/// Maximum file size in bytes.
 pub const FILE_MAX_BYTES: usize = 8 << 20;
 
 /// A configuration that passed every check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loaded {
-    /// The fleet; its revision is the hash of its content, whatever the files' order and layout.
+    /// The fleet. Its revision is a content hash, independent of file order and layout.
     pub fleet: Fleet,
-    /// What a person should look at.
+    /// Warnings for the operator.
     pub warnings: Vec<Fault>,
-    /// Rego texts to ask, as (path, text), sorted by path.
+    /// Rego policy files as (path, text), sorted by path.
     pub policy: Vec<(String, String)>,
     /// Rego tests, as (path, text), sorted by path.
     pub policy_tests: Vec<(String, String)>,
-    /// Where each price of the fleet's tariffs comes from.
+    /// The source of each price in the fleet's tariffs.
     pub tariffs: Vec<TariffRow>,
-    /// Every file as it was read, sorted by path: for hashing and audit.
+    /// Every file as read, sorted by path, for hashing and audit.
     pub sources: Vec<(String, Vec<u8>)>,
 }
 
-/// Checks documents given as (path, text); `.rego` paths are policy texts, all others are YAML.
+/// Validates documents given as (path, text). `.rego` files are policy; all others are YAML.
 ///
 /// # Errors
-/// Everything that is wrong: the first fault of shape of each document and all faults of meaning. Nothing was changed;
-/// trying again helps only after a mend.
+/// Returns the first structural error of each document and all semantic errors.
 pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Faults> {
     documents.sort();
     let (mut raw, mut sink) = (Raw::default(), Sink::default());
     for (path, text) in &documents {
         if text.len() > FILE_MAX_BYTES {
-            sink.file(path, format!("{} bytes are too many", text.len()), "split the file");
+            sink.file(path, format!("the file is too large ({} bytes)", text.len()), "split the file");
             raw.broken.insert((String::new(), String::new()));
         } else if path.ends_with(".rego") {
             raw.texts.insert(path.clone(), text.clone());
@@ -84,10 +83,10 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Fa
     Ok(Loaded { fleet, warnings, policy: policy.files, policy_tests: policy.tests, tariffs, sources })
 }
 
-/// `prices.yaml`: the one file by which the example `payroll-priced` is more than [`example_payroll`].
+/// `prices.yaml`, the only file that the example `payroll-priced` adds to [`example_payroll`].
 pub const EXAMPLE_PRICES: &str = include_str!("../examples/payroll-priced/prices.yaml");
 
-/// The shipped example `payroll` as (path, text): programs and tests need no path to it.
+/// The shipped example `payroll` as (path, text), built in for programs and tests.
 #[must_use]
 pub fn example_payroll() -> Vec<(String, String)> {
     const FILES: [(&str, &str); 7] = [

@@ -1,5 +1,5 @@
-//! Text → documents. Owns the split of a file and the faults of shape: the first of each document. Refuses to guess:
-//! a document with a fault of shape is left out and its name kept, so that references to it do not look dangling.
+//! Splits files into documents and reports the first structural error of each. A broken document is skipped, but its
+//! name is kept so that references to it are not reported as dangling.
 
 use crate::fault::{Sink, Src};
 use crate::raw::{Body, Doc, Raw};
@@ -57,7 +57,7 @@ pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
     documents
 }
 
-/// The text of a key in the first column, with its line.
+/// Finds a top-level key, returning its line and value.
 pub(crate) fn top<'a>(text: &'a str, key: &str) -> Option<(usize, &'a str)> {
     text.lines().enumerate().find_map(|(i, line)| {
         let rest = line.strip_prefix(key)?.strip_prefix(':')?;
@@ -66,8 +66,8 @@ pub(crate) fn top<'a>(text: &'a str, key: &str) -> Option<(usize, &'a str)> {
     })
 }
 
-/// The line where a document begins that is one flow mapping, `{ apiVersion: … }`: good YAML, but its kind and name are
-/// looked for in the first column, so that a document that cannot be read still has both.
+/// Returns the first line of a document written as one flow mapping, `{ apiVersion: … }`. That is valid YAML but
+/// unsupported, because kind and name must be readable from the first column even if the rest fails to parse.
 fn flow(text: &str) -> Option<usize> {
     let (i, first) =
         text.lines().enumerate().find(|(_, l)| !l.trim().is_empty() && !l.trim_start().starts_with(['#', '%']))?;
@@ -81,18 +81,18 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
         (None, _) if flow(text).is_some() => {
             let line = flow(text).unwrap_or(1);
             let mend = "write it in block style: `apiVersion:`, `kind:`, `name:` and `spec:` in the first column";
-            sink.error(src, line, "", "the document is one flow mapping", mend);
+            sink.error(src, line, "", "the document is a single flow mapping", mend);
             false
         }
         (None, _) => {
             let first = text.lines().position(|l| !l.trim().is_empty()).unwrap_or(0) + 1;
-            let mend = format!("begin every document with `apiVersion: {}`", crate::API_VERSION);
+            let mend = format!("start every document with `apiVersion: {}`", crate::API_VERSION);
             sink.error(src, first, "apiVersion", "missing", &mend);
             false
         }
         (Some((line, version)), _) if version != crate::API_VERSION => {
-            let mend = format!("write `{}`, the one that this program reads", crate::API_VERSION);
-            sink.error(src, line, "apiVersion", format!("`{version}` is not known"), &mend);
+            let mend = format!("write `{}`, the version that this program supports", crate::API_VERSION);
+            sink.error(src, line, "apiVersion", format!("unknown version `{version}`"), &mend);
             false
         }
         (Some((line, _)), None) => {
@@ -102,7 +102,7 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
         (Some(_), Some((_, kind))) if KINDS.contains(&kind) => typed(kind, src, text, raw, sink),
         (Some(_), Some((line, kind))) => {
             let mend = suggestion(kind, &KINDS);
-            sink.error(src, line, "kind", format!("`{kind}` is not known"), &mend);
+            sink.error(src, line, "kind", format!("unknown kind `{kind}`"), &mend);
             false
         }
     };
@@ -147,13 +147,13 @@ pub(crate) fn take<S: DeserializeOwned>(src: &Src, text: &str, into: &mut Vec<Do
     }
 }
 
-/// One fault of shape in a person's words.
+/// Reports a structural error in readable form.
 fn shape(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &mut Sink) {
     use serde_saphyr::Error as E;
     let error = error.without_snippet();
     let line = error.location().map_or(0, |l| usize::try_from(l.line()).unwrap_or(0));
     let mut key = key_path(text, line);
-    // Where a key is missing the place is a mapping, not one of its keys.
+    // For a missing key, the position is the mapping's and not one of its keys'.
     if !matches!(error, E::SerdeMissingField { .. }) {
         let column = error.location().map_or(0, |l| usize::try_from(l.column()).unwrap_or(0));
         let within = flow_path(text.lines().nth(line.saturating_sub(1)).unwrap_or_default(), column);
@@ -166,28 +166,28 @@ fn shape(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &mut Sink) {
             if !key.ends_with(field.as_str()) {
                 key = if key.is_empty() { field.clone() } else { format!("{key}.{field}") };
             }
-            (format!("`{field}` is no key here"), suggestion(field, expected))
+            (format!("unknown key `{field}`"), suggestion(field, expected))
         }
         E::SerdeMissingField { field, .. } => {
-            (format!("`{field}` is missing"), format!("add `{field}:` to the mapping that begins here"))
+            (format!("`{field}` is missing"), format!("add `{field}:` to the mapping that starts here"))
         }
         E::DuplicateMappingKey { key, .. } => {
-            (format!("`{}` stands twice", key.as_deref().unwrap_or("?")), "keep one of the two".to_owned())
+            (format!("duplicate key `{}`", key.as_deref().unwrap_or("?")), "remove one of them".to_owned())
         }
         E::SerdeInvalidType { unexpected, expected, .. } | E::SerdeInvalidValue { unexpected, expected, .. } => {
-            (format!("{unexpected} cannot stand here"), format!("write {expected}"))
+            (format!("{unexpected} is not allowed here"), format!("write {expected}"))
         }
-        E::InvalidScalar { ty, .. } => ("the value cannot be read".to_owned(), format!("write {}", wanted(ty, &key))),
+        E::InvalidScalar { ty, .. } => ("invalid value".to_owned(), format!("write {}", wanted(ty, &key))),
         other => {
             let text = other.to_string();
             let first = text.lines().next().unwrap_or_default().to_owned();
-            (format!("not readable: {first}"), "compare the document with schemas/tidegate-v1.json".to_owned())
+            (format!("cannot parse: {first}"), "compare the document with schemas/tidegate-v1.json".to_owned())
         }
     };
     sink.error(src, line, &key, what, &mend);
 }
 
-/// A type of ours in a person's words.
+/// Describes an expected Rust type in readable form.
 fn wanted(ty: &str, key: &str) -> String {
     match ty {
         "u16" if key.rsplit('.').next() == Some("port") => "a number from 1 to 65535".to_owned(),
@@ -198,8 +198,8 @@ fn wanted(ty: &str, key: &str) -> String {
     }
 }
 
-/// The path within the flow collections of one line that leads to `column`, from 1: `.port` in `{ host: a, port: 1 }`,
-/// `[1]` in `[a, b]`. What stands before the first bracket belongs to the block around.
+/// The path through one line's flow collections to the one-based `column`: `.port` in `{ host: a, port: 1 }`, or `[1]`
+/// in `[a, b]`. Text before the first bracket belongs to the enclosing block.
 fn flow_path(line: &str, column: usize) -> String {
     let mut frames: Vec<Frame> = Vec::new();
     let mut word = String::new();
@@ -243,7 +243,7 @@ enum Frame {
     List(usize),
 }
 
-/// The path of keys that leads to `line`, by indentation: good for block style, coarser for flow style.
+/// The key path of `line`, derived from indentation. Exact for block style, approximate for flow style.
 fn key_path(text: &str, line: usize) -> String {
     let lines: Vec<&str> = text.lines().take(line).collect();
     let mut parts: Vec<String> = Vec::new();
@@ -293,7 +293,7 @@ fn key_of(text: &str) -> Option<String> {
     (plain && (rest.is_empty() || rest.starts_with(' '))).then(|| key.to_owned())
 }
 
-/// `did you mean …`, or the list where nothing is near.
+/// Suggests the closest known name, or lists them if none is close.
 pub(crate) fn suggestion(given: &str, known: &[&str]) -> String {
     let near = known.iter().map(|k| (distance(given, k), *k)).min();
     match near {
@@ -304,7 +304,7 @@ pub(crate) fn suggestion(given: &str, known: &[&str]) -> String {
     }
 }
 
-/// Edit distance, without regard to case, capped where it no longer matters.
+/// Case-insensitive edit distance; `usize::MAX` if the strings are too different or too long to matter.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b) = (a.to_ascii_lowercase(), b.to_ascii_lowercase());
     if a.len().abs_diff(b.len()) > 2 || a.len() > 128 {

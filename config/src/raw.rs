@@ -1,5 +1,5 @@
-//! The files' own shape: what serde reads, with the line of every value. Owns key names and the JSON schema's words;
-//! refuses unknown keys. Nothing here is checked for meaning: that is `lower`.
+//! The file format as serde types, with the line number of every value. These types define the key names and the JSON
+//! schema's descriptions, and reject unknown keys. Semantic checks are in `lower`.
 
 mod economics;
 mod kubernetes;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A value and the line within its document where it stands.
+/// A value and its line within the document.
 #[derive(Debug, Clone)]
 pub(crate) struct At<T> {
     pub(crate) value: T,
@@ -45,7 +45,7 @@ impl<T: JsonSchema> JsonSchema for At<T> {
 
 macro_rules! text_units {
     ($($name:ident $pattern:literal $about:literal;)*) => {$(
-        /// Text of a unit; parsed by `units`, so that every fault of this sort is reported at once.
+        /// A value with a unit, kept as text and parsed later by `units` so that all such errors are reported at once.
         #[derive(Debug, Clone, Deserialize)]
         #[serde(transparent)]
         pub(crate) struct $name(pub(crate) String);
@@ -63,20 +63,20 @@ macro_rules! text_units {
     )*};
 }
 text_units! {
-    DurationText r"^[0-9]+(\.[0-9]+)? ?(ms|s|m|min|h|d)$" "A time: 500ms, 1.5s, 30min, 2h, 7d.";
-    TimeoutText r"^(none|[0-9]+(\.[0-9]+)? ?(ms|s|m|min|h|d))$" "A time (500ms, 1.5s, 30min), or none for no limit.";
+    DurationText r"^[0-9]+(\.[0-9]+)? ?(ms|s|m|min|h|d)$" "A duration, such as 500ms, 1.5s, 30min, 2h or 7d.";
+    TimeoutText r"^(none|[0-9]+(\.[0-9]+)? ?(ms|s|m|min|h|d))$" "A duration (500ms, 1.5s, 30min), or none for no limit.";
     ShareText r"^[0-9]+(\.[0-9]{1,2})? ?%$" "A share from 0 % to 100 %.";
-    LoadText r"^[0-9]+(\.[0-9]{1,3})? ?rps$" "Requests per second: 200 rps.";
-    MoneyText r"^\$ ?[0-9]+(\.[0-9]{1,12})?$" "US dollars: $0.35.";
-    SizeText r"^[0-9]+(\.[0-9]{1,3})? ?([KMGT]i?)?B$" "Bytes, by powers of 1024 as providers bill them: 300 B, 4 KB, 1.5 TB.";
-    StartRateText r"^[0-9]+ ?/s$" "Pods per second: 20/s.";
-    PowerText r"^[0-9]+ ?W$" "Watts: 120 W.";
-    CarbonText r"^[0-9]+(\.[0-9]{1,3})? ?g/kWh$" "Grams of CO2e per kilowatt-hour: 350 g/kWh.";
-    DayText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$" "A day: 2026-09-20.";
-    MomentText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}Z$" "A moment in UTC: 2026-12-24T00:00:00Z.";
+    LoadText r"^[0-9]+(\.[0-9]{1,3})? ?rps$" "Requests per second, such as 200 rps.";
+    MoneyText r"^\$ ?[0-9]+(\.[0-9]{1,12})?$" "US dollars, such as $0.35.";
+    SizeText r"^[0-9]+(\.[0-9]{1,3})? ?([KMGT]i?)?B$" "A size in powers of 1024, as providers bill it, such as 300 B, 4 KB or 1.5 TB.";
+    StartRateText r"^[0-9]+ ?/s$" "Pods per second, such as 20/s.";
+    PowerText r"^[0-9]+ ?W$" "Watts, such as 120 W.";
+    CarbonText r"^[0-9]+(\.[0-9]{1,3})? ?g/kWh$" "Grams of CO2e per kilowatt-hour, such as 350 g/kWh.";
+    DayText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$" "A date, such as 2026-09-20.";
+    MomentText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}Z$" "A UTC timestamp, such as 2026-12-24T00:00:00Z.";
 }
 
-/// A document whose shape is right.
+/// A structurally valid document.
 #[derive(Debug)]
 pub(crate) struct Doc<S> {
     pub(crate) src: Src,
@@ -84,7 +84,7 @@ pub(crate) struct Doc<S> {
     pub(crate) spec: S,
 }
 
-/// A whole document as it stands in the file.
+/// A whole document as written in the file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct Body<S> {
@@ -96,7 +96,7 @@ pub(crate) struct Body<S> {
     pub(crate) spec: S,
 }
 
-/// Everything that was read.
+/// All parsed documents and policy files.
 #[derive(Debug, Default)]
 pub(crate) struct Raw {
     pub(crate) providers: Vec<Doc<ProviderSpec>>,
@@ -115,89 +115,90 @@ pub(crate) struct Raw {
     pub(crate) tariffs: Vec<Doc<TariffSpec>>,
     pub(crate) clusters: Vec<Doc<ClusterSpec>>,
     pub(crate) placements: Vec<Doc<PlacementSpec>>,
-    /// (kind, name) of documents whose shape is wrong: a reference to one of these does not dangle.
+    /// (kind, name) of documents that failed to parse. References to them are not reported as dangling.
     pub(crate) broken: BTreeSet<(String, String)>,
     /// Rego texts by path.
     pub(crate) texts: BTreeMap<String, String>,
 }
 
 impl Raw {
-    /// Whether a document of `kind` could not be read, so that counting them would mislead.
+    /// Whether a document of `kind` may have failed to parse, which makes counts of that kind unreliable.
     pub(crate) fn misses(&self, kind: &str) -> bool {
         self.broken.iter().any(|(k, _)| k == kind || k.is_empty())
     }
 }
 
-/// A cloud, or a place outside the clouds that only holds vantages.
+/// A cloud provider, or a location outside the clouds that only hosts vantages.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ProviderSpec {
-    /// Where the provider's own API says how it does: in trouble, what is carried there changes for safety only.
+    /// Health probe for the provider's own API. While the API is impaired, only safety moves change the provider's
+    /// traffic.
     pub(crate) api_status: Option<At<ApiStatusSpec>>,
 }
 
-/// A URL of the provider's own API that says well by answering 200 to 299 without credentials.
+/// A URL of the provider's API that returns 200 to 299, without credentials, when it is healthy.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ApiStatusSpec {
-    /// `https://host/path`, or `http://`.
+    /// URL to probe: `https://host/path` or `http://host/path`.
     pub(crate) url: At<String>,
-    /// Between starts of two probes; 5s where absent.
+    /// Interval between probes. Defaults to 5s.
     pub(crate) interval: Option<At<DurationText>>,
-    /// The longest a probe may take; 3s where absent.
+    /// Probe timeout. Defaults to 3s.
     pub(crate) timeout: Option<At<DurationText>>,
-    /// Failures in a row before a vantage calls it failing; 3 where absent.
+    /// Consecutive failures before a vantage reports the API as failing. Defaults to 3.
     pub(crate) unhealthy_after: Option<At<u8>>,
-    /// Successes in a row before a vantage calls it well again; 3 where absent.
+    /// Consecutive successes before a vantage reports the API as healthy again. Defaults to 3.
     pub(crate) healthy_after: Option<At<u8>>,
 }
 
-/// A part of the world.
+/// A geographic area, used to rank regions by distance from clients.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct AreaSpec {
-    /// Areas by growing distance as seen from here; the first ring holds this area itself.
+    /// Rings of areas by increasing distance from this one. The first ring must contain this area.
     pub(crate) rings: At<Vec<Vec<At<String>>>>,
 }
 
-/// A region of a provider; the name is `provider/region`.
+/// A provider's region, named `provider/region`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct RegionSpec {
-    /// The country whose law holds there (ISO 3166-1, upper case).
+    /// The region's country, as an upper-case ISO 3166-1 code.
     pub(crate) jurisdiction: At<String>,
-    /// The area it lies in.
+    /// The area that contains the region.
     pub(crate) area: At<String>,
-    /// Envoy's zone within the locality.
+    /// Zone of the region's Envoy locality.
     pub(crate) zone: Option<At<String>>,
-    /// What it can carry at 100 %, all services together. Required unless `vantageOnly`.
+    /// Total load that the region can serve at 100 % utilisation, across all services. Required unless `vantageOnly`.
     pub(crate) capacity: Option<At<LoadText>>,
-    /// The share of the capacity that weights may fill; 80 % where absent.
+    /// Share of the capacity that Tidegate may use. Defaults to 80 %.
     pub(crate) safe_utilisation: Option<At<ShareText>>,
-    /// Cost of a million requests, everything included. Required unless `vantageOnly`.
+    /// Total cost per million requests. Required unless `vantageOnly`.
     pub(crate) cost_per_million: Option<At<MoneyText>>,
-    /// Holds vantages only: no endpoint may be placed here.
+    /// The region only hosts vantages and may have no endpoints.
     #[serde(default)]
     pub(crate) vantage_only: bool,
 }
 
-/// A service: one listener, its domains and routes, its residency classes and its endpoints.
+/// A service: its listener, domains, routes, residency classes and endpoints.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ServiceSpec {
-    /// Where edges listen.
+    /// The address on which edges listen.
     pub(crate) listener: ListenerSpec,
-    /// Host names in lower case; `*` alone or a leading `*.` as in Envoy.
+    /// Lower-case host names. As in Envoy, `*` and a leading `*.` are wildcards.
     pub(crate) domains: At<Vec<At<String>>>,
-    /// Routes, the most special prefix first.
+    /// Routes, with the most specific prefix first.
     pub(crate) routes: At<Vec<RouteSpec>>,
-    /// How endpoints are probed.
+    /// Health check for the endpoints.
     pub(crate) health_check: HealthCheckSpec,
     /// Residency classes.
     pub(crate) classes: At<Vec<ClassSpec>>,
-    /// The class that takes requests which match no class. Absent: only what every class permits may serve them.
+    /// The class for requests that match no class. If omitted, they are served only where every class is permitted.
     pub(crate) unmatched: Option<At<String>>,
-    /// Fixed addresses of the service. May be absent where its classes have Placements.
+    /// Static addresses of the service. Optional if its classes have Placements.
     pub(crate) endpoints: Option<At<Vec<EndpointSpec>>>,
 }
 
@@ -219,51 +220,52 @@ pub(crate) struct ListenerSpec {
 pub(crate) struct RouteSpec {
     /// Path prefix.
     pub(crate) prefix: At<String>,
-    /// Whole request; `none` for long streams.
+    /// Timeout for the whole request; `none` for long-lived streams.
     pub(crate) timeout: At<TimeoutText>,
-    /// One try; `none` for long streams.
+    /// Timeout for each attempt; `none` for long-lived streams.
     pub(crate) per_try_timeout: At<TimeoutText>,
-    /// Retries besides the first try, for requests that may be repeated.
+    /// Retries after the first attempt, for requests that are safe to repeat.
     pub(crate) retries: At<u8>,
 }
 
-/// How endpoints are probed: `tcp`, `http` or `grpc`, one of the three.
+/// Health check for endpoints. Set exactly one of `tcp`, `http` and `grpc`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct HealthCheckSpec {
-    /// A connection opens.
+    /// Passes if a TCP connection opens.
     pub(crate) tcp: Option<At<TcpSpec>>,
-    /// GET answers 200 to 299.
+    /// Passes if a GET returns 200 to 299.
     pub(crate) http: Option<At<HttpSpec>>,
-    /// `grpc.health.v1.Health/Check` answers SERVING.
+    /// Passes if `grpc.health.v1.Health/Check` returns SERVING.
     pub(crate) grpc: Option<At<GrpcSpec>>,
-    /// Between starts of two probes.
+    /// Interval between probes.
     pub(crate) interval: At<DurationText>,
-    /// The longest a probe may take.
+    /// Probe timeout.
     pub(crate) timeout: At<DurationText>,
-    /// Failures in a row before a vantage calls it failing.
+    /// Consecutive failures before a vantage reports the endpoint as failing.
     pub(crate) unhealthy_after: At<u8>,
-    /// Successes in a row before a vantage calls it well again.
+    /// Consecutive successes before a vantage reports the endpoint as healthy again.
     pub(crate) healthy_after: At<u8>,
-    /// What people do, asked beside that: where it fails and the health check is well, the endpoint is gray and never down.
+    /// An additional probe that imitates a user request. If it fails while the health check passes, the endpoint is
+    /// degraded but never down.
     pub(crate) user_path: Option<At<UserPathSpec>>,
 }
 
-/// A request like those of people: GET answers 200 to 299.
+/// A probe that imitates a user request. Passes if a GET returns 200 to 299.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct UserPathSpec {
-    /// Path with leading `/`, of a page that is answered only by what people need too.
+    /// Path starting with `/`. Choose one that needs the same dependencies as real requests.
     pub(crate) path: At<String>,
-    /// Over TLS; as the health check where absent.
+    /// Use TLS. Defaults to the health check's setting.
     pub(crate) tls: Option<bool>,
-    /// `Host` to send; as the health check where absent.
+    /// `Host` header to send. Defaults to the health check's.
     pub(crate) host: Option<At<String>>,
-    /// One more header, as where a class is told by one.
+    /// An extra header, for example to select a class.
     pub(crate) header: Option<HeaderSpec>,
-    /// Between starts of two probes; 2 s where absent.
+    /// Interval between probes. Defaults to 2s.
     pub(crate) interval: Option<At<DurationText>>,
-    /// The longest a probe may take; 1 s where absent.
+    /// Probe timeout. Defaults to 1s.
     pub(crate) timeout: Option<At<DurationText>>,
 }
 
@@ -276,12 +278,12 @@ pub(crate) struct TcpSpec {}
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct HttpSpec {
-    /// Path with leading `/`.
+    /// Path starting with `/`.
     pub(crate) path: At<String>,
-    /// Over TLS.
+    /// Use TLS.
     #[serde(default)]
     pub(crate) tls: bool,
-    /// `Host` to send; the endpoint's host where absent.
+    /// `Host` header to send. Defaults to the endpoint's host.
     pub(crate) host: Option<At<String>>,
 }
 
@@ -289,12 +291,12 @@ pub(crate) struct HttpSpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct GrpcSpec {
-    /// The gRPC service to ask about, as in `payroll.v1.Payroll`; the server as a whole where absent.
+    /// The gRPC service to check, such as `payroll.v1.Payroll`. Defaults to the whole server.
     pub(crate) service: Option<At<String>>,
-    /// Over TLS.
+    /// Use TLS.
     #[serde(default)]
     pub(crate) tls: bool,
-    /// `:authority` to send; the endpoint's host where absent.
+    /// `:authority` to send. Defaults to the endpoint's host.
     pub(crate) host: Option<At<String>>,
 }
 
@@ -302,33 +304,33 @@ pub(crate) struct GrpcSpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ClassSpec {
-    /// Name within the service.
+    /// Class name, unique within the service.
     pub(crate) name: At<String>,
-    /// Countries where it may be, or the one word `anywhere`.
+    /// Countries in which the class may be served, or `[anywhere]`.
     pub(crate) permitted: At<Vec<At<String>>>,
-    /// What selects it.
+    /// Selects the requests of this class.
     #[serde(rename = "match")]
     pub(crate) matched_by: At<MatchSpec>,
-    /// Whether a client can choose the class by itself. Must be stated for a header.
+    /// Whether a client can choose the class itself. Required for a header match.
     pub(crate) client_can_set: Option<At<bool>>,
-    /// 0 is the highest; the highest number is shed first.
+    /// Priority under overload. 0 is the highest; the largest number is shed first.
     pub(crate) priority: At<u8>,
     /// Expected load by client group.
     #[serde(default)]
     pub(crate) demand: BTreeMap<String, At<LoadText>>,
-    /// The largest share that one provider carries when others can carry the rest; 100 % where absent.
+    /// Maximum share at one provider, as long as others can serve the rest. Defaults to 100 %.
     pub(crate) provider_share_max: Option<At<ShareText>>,
-    /// One-off cost of moving this class; $0 where absent.
+    /// One-off cost of moving this class. Defaults to $0.
     pub(crate) migration_cost: Option<At<MoneyText>>,
 }
 
-/// What selects a class: `header` or `host`, one of the two.
+/// Selects a class's requests. Set exactly one of `header` and `host`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct MatchSpec {
-    /// A header has exactly this value.
+    /// Matches requests with exactly this header value.
     pub(crate) header: Option<HeaderSpec>,
-    /// The request's host is this one.
+    /// Matches requests for this host.
     pub(crate) host: Option<At<String>>,
 }
 
@@ -342,13 +344,13 @@ pub(crate) struct HeaderSpec {
     pub(crate) value: At<String>,
 }
 
-/// An address that serves the service.
+/// A backend address of the service.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct EndpointSpec {
-    /// Unique name; `SERVICE-PROVIDER-REGION-N` where absent.
+    /// Unique name. Defaults to `SERVICE-PROVIDER-REGION-N`.
     pub(crate) name: Option<At<String>>,
-    /// `provider/region`.
+    /// The endpoint's region, as `provider/region`.
     pub(crate) region: At<String>,
     /// IP address or host name.
     pub(crate) host: At<String>,
@@ -356,82 +358,83 @@ pub(crate) struct EndpointSpec {
     pub(crate) port: At<u16>,
 }
 
-/// A prober at a place.
+/// A prober and its location.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct VantageSpec {
-    /// `provider/region` where it stands.
+    /// The prober's region, as `provider/region`.
     pub(crate) region: At<String>,
-    /// UDP `ip:port` of its gossip.
+    /// The prober's UDP gossip address, as `ip:port`.
     pub(crate) gossip: At<String>,
 }
 
-/// A host outside the fleet by which a vantage knows that it is itself connected.
+/// A host outside the fleet that vantages probe to confirm their own connectivity.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ReferenceSpec {
-    /// `host:port`; a TCP connection that opens counts as reached.
+    /// `host:port` to probe. It counts as reached if a TCP connection opens.
     pub(crate) address: At<String>,
-    /// The network it stands in.
+    /// Name of the network that the host is in.
     pub(crate) network: At<String>,
 }
 
-/// Edges with the same locality and rights.
+/// A group of edges with the same location and jurisdiction.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ClientGroupSpec {
-    /// The area where they stand.
+    /// The area that the edges are in.
     pub(crate) area: At<String>,
-    /// The country whose law holds where they end TLS.
+    /// The country in which the edges terminate TLS.
     pub(crate) jurisdiction: At<String>,
 }
 
-/// Safety rules; they bind people too. What is absent keeps its default.
+/// Safety rules, which also apply to operators. Omitted keys keep their defaults.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct RulesSpec {
-    /// Every class keeps at least so many serving regions, where so many are permitted.
+    /// Minimum number of regions serving each class, if that many are permitted. Defaults to 1.
     pub(crate) min_regions_on: Option<At<u16>>,
-    /// The largest part of a class's demand that one voluntary step moves.
+    /// Maximum share of a class's demand that one voluntary step moves. Defaults to 34 %.
     pub(crate) share_cap: Option<At<ShareText>>,
-    /// Time between two voluntary steps of one class.
+    /// Minimum time between two voluntary steps of one class. Defaults to 10s.
     pub(crate) settle: Option<At<DurationText>>,
-    /// Time an economic move waits after any move of the class.
+    /// Dwell time: how long a cost move waits after any move of the class. Defaults to 30min.
     pub(crate) min_residency: Option<At<DurationText>>,
-    /// A vantage report older than this is stale.
+    /// Age at which a vantage report becomes stale. Defaults to 3s.
     pub(crate) report_fresh: Option<At<DurationText>>,
-    /// Down verdicts within this span are judged together.
+    /// Window in which down verdicts are evaluated together to detect a mass failure. Defaults to 60s.
     pub(crate) doubt_window: Option<At<DurationText>>,
-    /// Unknown for longer than this raises an alarm.
+    /// How long health may be unknown before an alarm is raised. Defaults to 60s.
     pub(crate) unknown_alarm: Option<At<DurationText>>,
-    /// An endpoint must be seen well for this long before it is healthy again.
+    /// How long an endpoint must pass its checks before it is healthy again. Defaults to 4.5s.
     pub(crate) up_after: Option<At<DurationText>>,
-    /// Part by which a place must be cheaper before an economic move is worth it.
+    /// How much cheaper a region must be to justify a cost move. Defaults to 5 %.
     pub(crate) economic_margin: Option<At<ShareText>>,
-    /// Spans in which nothing moves but for safety.
+    /// Periods in which only safety moves are allowed.
     #[serde(default)]
     pub(crate) freeze: Vec<FreezeSpec>,
 }
 
-/// A span in which nothing moves but for safety.
+/// A period in which only safety moves are allowed.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct FreezeSpec {
-    /// First moment.
+    /// Start of the freeze, inclusive.
     pub(crate) from: At<MomentText>,
-    /// First moment after.
+    /// End of the freeze, exclusive.
     pub(crate) until: At<MomentText>,
-    /// Why.
+    /// Reason for the freeze.
     pub(crate) reason: At<String>,
 }
 
-/// Rego files that may narrow what the classes permit. Without any such document the shipped policy is used.
+/// Rego files that can further restrict what the classes permit. Without a Policy document, the built-in policy is
+/// used.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct PolicySpec {
-    /// Paths of Rego files, relative to the configuration's directory.
+    /// Paths of Rego files, relative to the configuration directory.
     pub(crate) files: At<Vec<At<String>>>,
-    /// Paths of Rego tests; run by `tidegate policy check`, never asked.
+    /// Paths of Rego tests. They are run by `tidegate policy check` and never used for decisions.
     #[serde(default)]
     pub(crate) tests: Vec<At<String>>,
 }

@@ -1,31 +1,31 @@
-//! The directory on disk: which files are read, and how much of them. The only IO of this crate.
+//! Reads a configuration directory, with limits on file count, depth and size.
 
 use crate::fault::{Faults, Sink};
 use crate::{FILE_MAX_BYTES, Loaded, load_documents};
 use std::path::Path;
 
-/// Most files of one configuration.
+/// Maximum number of files in a configuration.
 const FILES_MAX: usize = 10_000;
-/// Deepest folder below the directory.
+/// Maximum directory depth.
 const DEPTH_MAX: usize = 8;
 
-/// Reads `*.yaml`, `*.yml` and `*.rego` below `path` and checks them. Names that begin with `.` are left out (mounted
-/// secrets and config maps keep their versions there); other files are no part of the configuration.
+/// Reads and validates the `*.yaml`, `*.yml` and `*.rego` files under `path`. Names starting with `.` are skipped,
+/// because mounted Secrets and ConfigMaps keep their versions there.
 ///
 /// # Errors
-/// Everything that is wrong, files that could not be read among it. Nothing was changed.
+/// Returns all diagnostics, including unreadable files.
 pub fn load_dir(path: &Path) -> Result<Loaded, Faults> {
     let mut sink = Sink::default();
     let mut documents = Vec::new();
     walk(path, "", 0, &mut documents, &mut sink);
     if documents.is_empty() {
-        let mend = "name a directory with .yaml files; `config/examples/payroll` is one to copy";
+        let mend = "use a directory with .yaml files; `config/examples/payroll` is an example to copy";
         sink.file(&path.display().to_string(), "there is no configuration here", mend);
     }
     match sink.finish() {
         Ok(_) => load_documents(documents),
         Err(mut unread) => {
-            // A file that cannot be read must not hide the faults of the others.
+            // An unreadable file must not hide errors in the others.
             if let (Err(more), false) = (load_documents(documents.clone()), documents.is_empty()) {
                 unread.faults.extend(more.faults);
             }
@@ -57,7 +57,7 @@ fn walk(dir: &Path, prefix: &str, depth: usize, into: &mut Vec<(String, String)>
         let wanted = [".yaml", ".yml", ".rego"].iter().any(|end| name.ends_with(end));
         if path.is_dir() {
             if depth == DEPTH_MAX {
-                sink.file(&shown, "the folder is too deep", "move it up");
+                sink.file(&shown, "the directory is nested too deeply", "move it up");
             } else {
                 walk(&path, &shown, depth + 1, into, sink);
             }
@@ -72,7 +72,7 @@ fn walk(dir: &Path, prefix: &str, depth: usize, into: &mut Vec<(String, String)>
 fn file(path: &Path, shown: String, into: &mut Vec<(String, String)>, sink: &mut Sink) {
     let size = std::fs::metadata(path).map_or(0, |m| m.len());
     if size > FILE_MAX_BYTES as u64 {
-        return sink.file(&shown, format!("{size} bytes are too many"), "split the file");
+        return sink.file(&shown, format!("the file is too large ({size} bytes)"), "split the file");
     }
     match std::fs::read_to_string(path) {
         Ok(text) => into.push((shown, text)),

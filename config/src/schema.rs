@@ -1,4 +1,4 @@
-//! The JSON schema of the configuration files, made from the very types that read them.
+//! The JSON schema of the configuration files, generated from the types that parse them.
 
 use crate::raw::{
     AreaSpec, BudgetSpec, ClientGroupSpec, ClusterSpec, EconomicsSpec, PlacementSpec, PolicySpec, PoolSpec,
@@ -33,7 +33,7 @@ pub fn json_schema() -> Value {
     let documents: Vec<Value> = kinds.iter().map(|(kind, spec)| document(kind, spec.as_value())).collect();
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
-        "title": "A document of Tidegate's configuration, apiVersion tidegate/v1",
+        "title": "A Tidegate configuration document, apiVersion tidegate/v1",
         "oneOf": documents,
         "$defs": Value::Object(g.take_definitions(true)),
     })

@@ -1,4 +1,4 @@
-//! Whole configurations: the example, many faults at once, the revision, the guard, the schema.
+//! Tests of whole configurations: the example, error reporting, revisions, the reload guard and the schema.
 
 mod economics;
 mod kubernetes;
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use std::collections::BTreeSet;
 use tidegate_domain::{Bps, CheckKind, Millis, RegionName, Revision};
 
-/// The example with `from` replaced by `to` in `file`; panics where `from` is not there, so that no test goes stale.
+/// The example with `from` replaced by `to` in `file`. Panics if `from` is missing, so that tests cannot go stale.
 fn edited(edits: &[(&str, &str, &str)]) -> Vec<(String, String)> {
     let mut files = example_payroll();
     for (file, from, to) in edits {
@@ -30,7 +30,7 @@ fn faults(edits: &[(&str, &str, &str)]) -> Vec<String> {
 #[track_caller]
 fn one(edits: &[(&str, &str, &str)], expected: &str) {
     let got = faults(edits);
-    assert!(got.len() == 1 && got[0].contains(expected), "wanted one fault with `{expected}`, got {got:#?}");
+    assert!(got.len() == 1 && got[0].contains(expected), "expected one diagnostic with `{expected}`, got {got:#?}");
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn the_example_has_no_fault_and_no_warning() {
     assert_eq!(total, 400_000);
 }
 
-/// What the example promises in its comments, computed: every provider's loss leaves room for every class.
+/// Verifies the example's claim that every class still fits after losing any provider.
 #[test]
 fn the_example_holds_the_loss_of_any_provider() {
     let fleet = load_documents(example_payroll()).unwrap_or_else(|f| panic!("{f}")).fleet;
@@ -60,7 +60,7 @@ fn the_example_holds_the_loss_of_any_provider() {
                 room[i] = 0;
             }
         }
-        // The strictest classes first; each takes its room where it is permitted.
+        // The strictest classes come first, and each takes capacity where it is permitted.
         for (i, class) in fleet.classes.iter().enumerate() {
             let mut need: u64 = class.demand.iter().map(|d| d.load.0).sum();
             for (r, left) in room.iter_mut().enumerate().filter(|(r, _)| fleet.permits(i.into(), (*r).into())) {
@@ -111,21 +111,21 @@ fn twelve_faults_are_all_reported() {
         (service, "region: azure/eastus", "region: outside/frankfurt"),
     ]);
     let expected = [
-        "clients.yaml:11: spec.zoneless: `zoneless` is no key here; use one of `area`, `jurisdiction`",
-        "spec.capacity: a capacity of 0 carries nothing",
-        "spec.rings: the first ring does not hold `asia` itself",
-        "spec.capacity: `120 requests` cannot be read; write a load such as `200 rps`, three decimals at most",
-        "spec.shareCap: `134 %` cannot be read",
+        "clients.yaml:11: spec.zoneless: unknown key `zoneless`; use one of `area`, `jurisdiction`",
+        "spec.capacity: a region with a capacity of 0 can serve no traffic",
+        "spec.rings: the first ring does not contain `asia` itself",
+        "spec.capacity: cannot parse `120 requests`; write a load such as `200 rps`, three decimals at most",
+        "spec.shareCap: cannot parse `134 %`",
         "spec.files[0]: there is no file `policy/residenz.rego`",
-        "spec.address: the reference stands in the fleet: vantage `gcp-2` has the same host",
+        "spec.address: the reference is inside the fleet: vantage `gcp-2` has the same host",
         "spec.region: there is no Region `aws/us-east-9`",
-        "spec.healthCheck.unhealthyAfter: 0 results in a row decide nothing; write 1 or more",
+        "spec.healthCheck.unhealthyAfter: the count must not be 0; write 1 or more",
         "spec.healthCheck.timeout: 1.4 s is more than twice the interval of 500 ms: probes would pile up",
-        "spec.classes[0].permitted: an empty set permits no place at all",
+        "spec.classes[0].permitted: an empty set permits no region",
         "spec.classes[2].match: class `us-ca` has the same match: this class is unreachable",
         "spec.classes[2].demand.edge-df: there is no ClientGroup `edge-df`",
-        "spec.endpoints[8].region: `outside/frankfurt` is a place for vantages only",
-        "policy/residency.rego: no policy names this file",
+        "spec.endpoints[8].region: `outside/frankfurt` is a vantage-only region",
+        "policy/residency.rego: no Policy lists this file",
     ];
     for want in expected {
         assert!(got.iter().any(|g| g.contains(want)), "missing: {want}\ngot {got:#?}");
@@ -138,7 +138,7 @@ fn a_fault_reads_as_file_line_key_what_and_mend() {
     let got = faults(&[("service.yaml", "interval: 500ms", "intervall: 500ms")]);
     assert_eq!(
         got,
-        ["service.yaml:20: spec.healthCheck.intervall: `intervall` is no key here; did you mean `interval`?"]
+        ["service.yaml:20: spec.healthCheck.intervall: unknown key `intervall`; did you mean `interval`?"]
     );
     let got = faults(&[("service.yaml", "unhealthyAfter: 2", "unhealthyAfter: two")]);
     assert!(got[0].starts_with("service.yaml:22: spec.healthCheck.unhealthyAfter: "), "{got:?}");
@@ -151,10 +151,10 @@ fn shape_faults_hide_no_other_document() {
         ("senses.yaml", "gossip: \"127.0.11.101:7946\"", "gossip: 7946"),
         ("clients.yaml", "apiVersion: tidegate/v1", "apiVersion: tidegate/v0"),
     ]);
-    assert!(got.iter().any(|g| g.contains("`Regio` is not known; did you mean `Region`?")), "{got:#?}");
-    assert!(got.iter().any(|g| g.contains("`tidegate/v0` is not known")), "{got:#?}");
-    assert!(got.iter().any(|g| g.contains("`7946` is no address")), "{got:#?}");
-    // Nothing dangles because of these.
+    assert!(got.iter().any(|g| g.contains("unknown kind `Regio`; did you mean `Region`?")), "{got:#?}");
+    assert!(got.iter().any(|g| g.contains("unknown version `tidegate/v0`")), "{got:#?}");
+    assert!(got.iter().any(|g| g.contains("`7946` is not a valid address")), "{got:#?}");
+    // These errors cause no dangling references.
     assert_eq!(got.len(), 3, "{got:#?}");
 }
 
@@ -168,31 +168,31 @@ fn broken_yaml_is_one_fault_with_its_line() {
 #[test]
 fn each_fault_of_meaning_is_found() {
     let s = "service.yaml";
-    one(&[(s, "clientCanSet: false\n      priority: 2", "priority: 2")], "clientCanSet: not stated");
-    one(&[(s, "domains: [payroll.example]", "domains: [Payroll.example]")], "is no domain");
-    one(&[(s, "prefix: /stream", "prefix: /")], "unreachable: `/` above takes every such request");
-    one(&[(s, "perTryTimeout: 250ms", "perTryTimeout: 6s")], "may not outlast");
+    one(&[(s, "clientCanSet: false\n      priority: 2", "priority: 2")], "clientCanSet: required");
+    one(&[(s, "domains: [payroll.example]", "domains: [Payroll.example]")], "is not a valid domain");
+    one(&[(s, "prefix: /stream", "prefix: /")], "unreachable: the earlier prefix `/` matches all such requests");
+    one(&[(s, "perTryTimeout: 250ms", "perTryTimeout: 6s")], "exceeds the request timeout");
     let elsewhere = faults(&[(s, "permitted: [US]", "permitted: [FR]")]);
     assert!(elsewhere.iter().any(|f| f.contains("no region with endpoints")), "{elsewhere:#?}");
-    one(&[(s, "port: 10000", "port: 0")], "0 is no port");
-    one(&[(s, "host: 127.0.34.12", "host: 127.0.34.11")], "is endpoint `payroll-gcp-asia-southeast1-0` already");
-    one(&[(s, "region: azure/eastus", "region: outside/frankfurt")], "is a place for vantages only");
-    one(&[(s, "interval: 500ms", "interval: 5ms")], "is a storm of probes");
-    one(&[(s, "interval: 500ms", "interval: 11m")], "no outage is seen");
+    one(&[(s, "port: 10000", "port: 0")], "0 is not a valid port");
+    one(&[(s, "host: 127.0.34.12", "host: 127.0.34.11")], "is already used by endpoint `payroll-gcp-asia-southeast1-0`");
+    one(&[(s, "region: azure/eastus", "region: outside/frankfurt")], "is a vantage-only region");
+    one(&[(s, "interval: 500ms", "interval: 5ms")], "would flood the endpoint");
+    one(&[(s, "interval: 500ms", "interval: 11m")], "an interval of 11 min is too long");
     one(&[(s, "timeout: 400ms", "timeout: 5ms")], "too short for any network");
-    one(&[(s, "interval: 500ms", "interval: 60s"), (s, "timeout: 400ms", "timeout: 61s")], "finds nothing in time");
-    one(&[(s, "path: /healthz", "path: /health z")], "no request line may hold");
+    one(&[(s, "interval: 500ms", "interval: 60s"), (s, "timeout: 400ms", "timeout: 61s")], "is too long to detect an outage");
+    one(&[(s, "path: /healthz", "path: /health z")], "not allowed in an HTTP request line");
     let more = |i| format!("    - {{ region: aws/us-east-1, host: h{i}.example, port: 10000 }}\n");
     let many: String = (0..4_000).map(more).collect();
-    one(&[(s, "  endpoints:\n", &format!("  endpoints:\n{many}"))], "takes at most 4000 endpoints");
+    one(&[(s, "  endpoints:\n", &format!("  endpoints:\n{many}"))], "supports at most 4000 targets");
     one(&[(s, "  routes:", "  unmatched: eux\n  routes:")], "the service has no class `eux`; did you mean `eu`?");
     one(
         &[(s, "header: { name: x-residency-class, value: open }", "host: payroll.example")],
         "can match the same request",
     );
-    one(&[("senses.yaml", "127.0.41.102:7946", "127.0.41.101:7946")], "gossips at the same address");
+    one(&[("senses.yaml", "127.0.41.102:7946", "127.0.41.101:7946")], "has the same gossip address");
     one(&[("senses.yaml", "name: outside-2", "name: outside-1")], "is declared twice, first at senses.yaml:35");
-    one(&[("policy.yaml", "settle: 10s", "settle: 0s")], "a time of 0 disables the rule");
+    one(&[("policy.yaml", "settle: 10s", "settle: 0s")], "a duration of 0 would disable the rule");
     one(
         &[("places.yaml", "area: asia, capacity: 160 rps, costPerMillion: $0.34", "area: asia, capacity: 160 rps")],
         "spec.costPerMillion: missing",
@@ -201,7 +201,7 @@ fn each_fault_of_meaning_is_found() {
     one(&[("policy.yaml", "settle: 10s", freeze)], "the window ends before it begins");
 }
 
-/// The whole service in block style: every key on a line of its own.
+/// Loads the example with the given class and endpoint in block style, and returns the diagnostics.
 fn block_style(class: &str, endpoint: &str) -> String {
     let mut files = example_payroll();
     let text = &mut files.iter_mut().find(|f| f.0 == "service.yaml").expect("service").1;
@@ -224,10 +224,10 @@ fn faults_of_meaning_name_the_line_of_the_key() {
     let endpoint = "    - name: other\n      host: 127.0.11.11\n      port: 8080\n      region: outside/frankfurt\n";
     let got = block_style(class, endpoint);
     for (offset, key) in [
-        (11, "spec.classes[0].demand.edge-us: clients of `edge-us` stand in US"),
+        (11, "spec.classes[0].demand.edge-us: clients of `edge-us` are in US"),
         (12, "spec.classes[0].providerShareMax: 20 %"),
         (18, "spec.classes[1].match: class `eu` can match the same request"),
-        (23, "spec.endpoints[0].region: `outside/frankfurt` is a place for vantages only"),
+        (23, "spec.endpoints[0].region: `outside/frankfurt` is a vantage-only region"),
     ] {
         let want = format!("service.yaml:{}: {key}", first + offset);
         assert!(got.contains(&want), "missing {want}\ngot\n{got}");
@@ -243,7 +243,7 @@ fn whole_fleet_faults_point_at_the_last_document_of_the_kind() {
         .expect("outside-2")
         + 1;
     let moved = [("senses.yaml", "region: outside/frankfurt", "region: aws/eu-central-1"); 2];
-    one(&moved, &format!("warning senses.yaml:{last}: Vantage: no vantage stands outside"));
+    one(&moved, &format!("warning senses.yaml:{last}: Vantage: no vantage is outside"));
 }
 
 #[test]
@@ -251,21 +251,21 @@ fn countries_are_those_of_iso_3166() {
     let s = "service.yaml";
     one(
         &[(s, "permitted: [DE, NL]", "permitted: [DE, NL, UK]")],
-        "spec.classes[0].permitted[2]: `UK` is no country; did you mean `GB`?",
+        "spec.classes[0].permitted[2]: `UK` is not a country code; did you mean `GB`?",
     );
-    one(&[(s, "permitted: [DE, NL]", "permitted: [DE, NL, XX]")], "`XX` is no country; write a code of ISO 3166-1");
+    one(&[(s, "permitted: [DE, NL]", "permitted: [DE, NL, XX]")], "`XX` is not a country code; write a two-letter upper-case ISO 3166-1 code");
     one(
         &[("clients.yaml", "jurisdiction: DE", "jurisdiction: de")],
-        "`de` is no country; write it in upper case: `DE`",
+        "`de` is not a country code; write it in upper case: `DE`",
     );
-    one(&[("places.yaml", "jurisdiction: BE", "jurisdiction: EU")], "name each country");
+    one(&[("places.yaml", "jurisdiction: BE", "jurisdiction: EU")], "list each country");
 }
 
 #[test]
 fn a_lone_network_is_warned_of() {
     one(
         &[("senses.yaml", "network: west", "network: south")],
-        "spec.network: without reference `reference-1` all others stand in one network",
+        "spec.network: without reference `reference-1`, all others are in one network",
     );
 }
 
@@ -274,11 +274,11 @@ fn numbers_and_flow_mappings_are_told_in_words() {
     let s = "service.yaml";
     one(
         &[(s, "host: 127.0.11.12, port: 8080", "host: 127.0.11.12, port: 100000")],
-        "spec.endpoints[1].port: the value cannot be read; write a number from 1 to 65535",
+        "spec.endpoints[1].port: invalid value; write a number from 1 to 65535",
     );
     one(
         &[(s, "retries: 7", "retries: 400")],
-        "spec.routes[1].retries: the value cannot be read; write a whole number from 0 to 255",
+        "spec.routes[1].retries: invalid value; write a whole number from 0 to 255",
     );
     one(
         &[(s, "clientCanSet: false\n      priority: 2", "clientCanSet: maybe\n      priority: 2")],
@@ -292,7 +292,7 @@ fn numbers_and_flow_mappings_are_told_in_words() {
     let got = load_documents(files).expect_err("flow style").to_string();
     assert_eq!(
         got,
-        "error: flow.yaml:2: the document is one flow mapping; write it in block style: `apiVersion:`, `kind:`, `name:` and `spec:` in the first column\n"
+        "error: flow.yaml:2: the document is a single flow mapping; write it in block style: `apiVersion:`, `kind:`, `name:` and `spec:` in the first column\n"
     );
 }
 
@@ -300,8 +300,8 @@ fn numbers_and_flow_mappings_are_told_in_words() {
 fn warnings_do_not_stop_the_fleet() {
     let s = "service.yaml";
     one(&[(s, "permitted: [anywhere]", "permitted: [US, DE, NL, SG]")], "warning service.yaml:");
-    one(&[(s, "demand: { edge-de: 90 rps }", "demand: { edge-us: 90 rps }")], "are answered 451");
-    one(&[(s, "providerShareMax: 60 %", "providerShareMax: 30 %")], "30 % of each of 3 providers is less than all");
+    one(&[(s, "demand: { edge-de: 90 rps }", "demand: { edge-us: 90 rps }")], "get HTTP 451");
+    one(&[(s, "providerShareMax: 60 %", "providerShareMax: 30 %")], "30 % at each of 3 providers adds up to less than 100 %");
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn too_few_senses_are_refused() {
         .join("---\n");
     let got = load_documents(files).expect_err("too few").faults;
     let got: Vec<String> = got.iter().map(ToString::to_string).collect();
-    assert!(got.iter().any(|g| g.contains("all 2 vantages stand in one provider")), "{got:#?}");
+    assert!(got.iter().any(|g| g.contains("all 2 vantages are in one provider")), "{got:#?}");
     assert!(got.iter().any(|g| g.contains("1 reference is too few")), "{got:#?}");
 }
 
@@ -329,8 +329,8 @@ fn listeners_do_not_clash() {
         files.push(("people.yaml".to_owned(), text.replace("name: public, address: 0.0.0.0, port: 10000", listener)));
         load_documents(files).map_or_else(|f| f.to_string(), |_| String::new())
     };
-    assert!(second("name: other, address: 127.0.0.1, port: 10000", "a.example").contains("is taken by listener"));
-    assert!(second("name: public, address: 0.0.0.0, port: 10001", "a.example").contains("give it one address"));
+    assert!(second("name: other, address: 127.0.0.1, port: 10000", "a.example").contains("is already used by listener"));
+    assert!(second("name: public, address: 0.0.0.0, port: 10001", "a.example").contains("use the same address and port"));
     assert!(second("name: public, address: 0.0.0.0, port: 10000", "payroll.example").contains("on the same listener"));
     assert_eq!(second("name: public, address: 0.0.0.0, port: 10000", "a.example"), "");
 }
@@ -354,7 +354,7 @@ fn a_directory_is_read_and_an_empty_one_refused() {
 #[test]
 fn the_revision_is_of_the_content_alone() {
     let base = load_documents(example_payroll()).unwrap_or_else(|f| panic!("{f}")).fleet;
-    // Every document in a file of its own, in reverse, with comments and blank lines between.
+    // Put every document in its own file, in reverse order, with extra comments and blank lines.
     let mut files: Vec<(String, String)> = Vec::new();
     for (path, text) in example_payroll() {
         if path.ends_with(".rego") {
@@ -401,7 +401,7 @@ fn a_reload_that_removes_much_is_refused() {
     let refused = guard(&change, false).expect_err("5 of 18 are more than a quarter");
     assert_eq!(
         refused[0].to_string(),
-        "endpoints: the reload removes 5 of 18 endpoints, more than 25 %; put it back, or repeat with --yes-remove"
+        "endpoints: the reload removes 5 of 18 endpoints, more than 25 %; restore it, or repeat with --yes-remove"
     );
     assert_eq!(guard(&change, true), Ok(()));
 
@@ -432,7 +432,7 @@ fn a_reload_that_removes_much_is_refused() {
     );
 }
 
-/// What `compare` says of an edited payroll fleet, line by line.
+/// The diff lines between the example and an edited copy.
 fn told(edits: &[(&str, &str, &str)]) -> Vec<String> {
     let load = |files| load_documents(files).unwrap_or_else(|f: Faults| panic!("{f}")).fleet;
     compare(&load(example_payroll()), &load(edited(edits))).to_string().lines().map(str::to_owned).collect()
@@ -452,7 +452,7 @@ fn a_request_that_a_wider_class_takes_is_a_widening() {
     for want in both {
         assert!(swapped.iter().any(|l| l == want), "missing {want}\ngot {swapped:#?}");
     }
-    // A selector that no class holds any more goes to whichever class takes what matches none.
+    // Requests whose selector no longer matches a class go to the `unmatched` class.
     let lost = told(&[
         (s, eu, "header: { name: x-residency-class, value: europe }"),
         (s, "  routes:", "  unmatched: open\n  routes:"),
@@ -463,7 +463,7 @@ fn a_request_that_a_wider_class_takes_is_a_widening() {
         )),
         "{lost:#?}"
     );
-    // A class that goes lets what is left permit more to requests that match none.
+    // Removing a class can widen where unmatched requests may be served.
     let text = example_payroll().into_iter().find(|f| f.0 == s).expect("service").1;
     let apac = &text[text.find("    - name: apac").expect("apac")..text.find("    - name: open").expect("open")];
     let us_ca = &text[text.find("    - name: us-ca").expect("us-ca")..text.find("    - name: us\n").expect("us")];
@@ -530,7 +530,7 @@ fn every_key_is_compared() {
         let got = told(edits);
         assert!(got.iter().any(|l| l.starts_with(want)), "missing {want}\ngot {got:#?}");
     }
-    // The order of classes is a part of the revision: it is said too, never an empty answer.
+    // Class order is part of the revision, so the diff must show it.
     let text = example_payroll().into_iter().find(|f| f.0 == s).expect("service").1;
     let us_ca = &text[text.find("    - name: us-ca").expect("us-ca")..text.find("    - name: us\n").expect("us")];
     let moved = told(&[(s, us_ca, ""), (s, "  # Where it runs.", &format!("{us_ca}  # Where it runs."))]);
@@ -551,18 +551,18 @@ fn a_grpc_check_is_read() {
     assert_eq!(kind(stated), CheckKind::Grpc { service, tls: true, host });
     let each = ["tcp: {}", "grpc: {}", "grpc: { service: a }", "grpc: { tls: true }", "grpc: { host: a }"];
     let revisions: BTreeSet<Revision> = each.into_iter().map(|stated| fleet(stated).revision).collect();
-    assert_eq!(revisions.len(), each.len(), "each is another fleet");
+    assert_eq!(revisions.len(), each.len(), "each has a different revision");
     let told = told(&[(file, http, "grpc: { service: a.B, tls: true, host: c }")]);
     assert_eq!(told, ["changes Service payroll healthCheck: http:///healthz -> grpc a.B over TLS for host c"]);
     let fault = |stated, expected| one(&[(file, http, stated)], expected);
-    fault("grpc: { service: two words }", "spec.healthCheck.grpc.service: `two words` is no gRPC service");
-    fault("grpc: { host: no host }", "spec.healthCheck.grpc.host: `no host` is no host");
-    fault("grpc: {}\n    tcp: {}", "spec.healthCheck.grpc: `tcp` and `grpc` are stated");
-    fault("tcp: {}\n    http: { path: / }\n    grpc: {}", "`tcp` and `http` and `grpc` are stated");
-    fault("", "spec.healthCheck: it says neither `tcp` nor `http` nor `grpc`");
+    fault("grpc: { service: two words }", "spec.healthCheck.grpc.service: `two words` is not a valid gRPC service name");
+    fault("grpc: { host: no host }", "spec.healthCheck.grpc.host: `no host` is not a valid host");
+    fault("grpc: {}\n    tcp: {}", "spec.healthCheck.grpc: `tcp` and `grpc` are set together");
+    fault("tcp: {}\n    http: { path: / }\n    grpc: {}", "`tcp` and `http` and `grpc` are set together");
+    fault("", "spec.healthCheck: none of `tcp`, `http` or `grpc` is set");
 }
 
-/// The first provider of the example with this status of its API.
+/// An edit that gives the example's first provider this `apiStatus`.
 fn asked(stated: &str) -> [(&'static str, &'static str, String); 1] {
     [("places.yaml", "name: aws\nspec: {}", format!("name: aws\nspec: {{ apiStatus: {{ {stated} }} }}"))]
 }
@@ -587,13 +587,13 @@ fn a_providers_api_is_read() {
     assert_eq!((api.host.as_str(), api.port, &api.check.kind), ("2001:db8::1", 8080, &kind(false, "/")));
     assert_eq!((api.check.interval, api.check.unhealthy_after), (Millis(30_000), 2));
     for (stated, fault) in [
-        ("url: api.aws.example", "`api.aws.example` is no URL; write `https://host/path`"),
-        ("url: \"ftp://api.aws.example\"", "is no URL"),
-        ("url: \"https://key:secret@api.aws.example\"", "holds no password"),
-        ("url: \"https://api aws\"", "is no host"),
-        ("url: \"https://api.aws.example/a b\"", "no request line may hold"),
-        ("url: \"https://api.aws.example\", interval: 100ms", "100 ms is out of bounds; write 1.0 s to 10 min"),
-        ("url: \"https://api.aws.example\", healthyAfter: 0", "0 results in a row decide nothing"),
+        ("url: api.aws.example", "`api.aws.example` is not a URL; write `https://host/path`"),
+        ("url: \"ftp://api.aws.example\"", "is not a URL"),
+        ("url: \"https://key:secret@api.aws.example\"", "must not contain credentials"),
+        ("url: \"https://api aws\"", "is not a valid host"),
+        ("url: \"https://api.aws.example/a b\"", "not allowed in an HTTP request line"),
+        ("url: \"https://api.aws.example\", interval: 100ms", "100 ms is out of range; write 1.0 s to 10 min"),
+        ("url: \"https://api.aws.example\", healthyAfter: 0", "the count must not be 0"),
     ] {
         let edit = asked(stated);
         let edits: Vec<_> = edit.iter().map(|(f, from, to)| (*f, *from, to.as_str())).collect();
@@ -603,7 +603,7 @@ fn a_providers_api_is_read() {
     let edits: Vec<_> = edit.iter().map(|(f, from, to)| (*f, *from, to.as_str())).collect();
     let told = told(&edits);
     let change = "changes Provider aws apiStatus: none -> https://api.aws.example:443/ping (every 5000 ms, within 3000 ms, \
-                  failing after 3, well after 3)";
+                  failing after 3, healthy after 3)";
     assert_eq!(told, [change]);
 }
 
@@ -635,7 +635,7 @@ fn the_example_policy_is_the_shipped_one() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
-    /// Whatever a person breaks, the answer is a fleet or faults: never a panic, never faults without an error.
+    /// Any corruption gives a fleet or at least one error, and never a panic.
     #[test]
     fn a_damaged_file_is_never_a_panic(file in 0_usize..7, at in 0_usize..4000, cut in 0_usize..40, with in "[ -~\n]{0,6}") {
         let mut files = example_payroll();

@@ -1,30 +1,30 @@
-//! Parsers of the units that people write: `500ms`, `60 %`, `200 rps`, `$0.35`, `2026-12-24T00:00:00Z`. Owns the
-//! only way from text to a domain unit; refuses what would have to be rounded.
+//! Parsers for values with units: `500ms`, `60 %`, `200 rps`, `$0.35`, `2026-12-24T00:00:00Z`. Values that would need
+//! rounding are rejected.
 
 use tidegate_domain::{Bps, GB, MilliRps, Millis, PicoDollars, Wall};
 
-/// What a correct text looks like; the fault's mend is made of it.
+/// A description of the valid format, used in the error's hint.
 pub(crate) type Expected = &'static str;
 
-pub(crate) const DURATION: Expected = "a time such as `500ms`, `1.5s`, `30min`, `2h` or `7d`";
+pub(crate) const DURATION: Expected = "a duration such as `500ms`, `1.5s`, `30min`, `2h` or `7d`";
 pub(crate) const SHARE: Expected = "a share from `0 %` to `100 %`, two decimals at most";
 pub(crate) const LOAD: Expected = "a load such as `200 rps`, three decimals at most";
 pub(crate) const MONEY: Expected = "an amount such as `$0.35`, not negative, twelve decimals at most";
-pub(crate) const MOMENT: Expected = "a moment in UTC such as `2026-12-24T00:00:00Z`";
-const SIZE: Expected = "whole bytes such as `300 B`, `4 KB` or `1.5 TB`, by powers of 1024, up to `10240 TB`";
+pub(crate) const MOMENT: Expected = "a UTC timestamp such as `2026-12-24T00:00:00Z`";
+const SIZE: Expected = "a whole number of bytes such as `300 B`, `4 KB` or `1.5 TB` (powers of 1024), up to `10240 TB`";
 const GIGABYTES: Expected = "whole gigabytes such as `100 GB` or `10 TB`";
 const POWER: Expected = "whole watts such as `120 W`, up to `100000 W`";
 const CARBON: Expected = "an intensity such as `350 g/kWh`, up to `2500 g/kWh`";
-const DAY: Expected = "a day such as `2026-09-20`";
+const DAY: Expected = "a date such as `2026-09-20`";
 
-/// Longest time that can be meant.
+/// Maximum duration.
 const DURATION_MAX_MS: u64 = 3660 * 24 * 3_600_000;
-/// Largest load that can be meant: 10⁹ requests per second.
+/// Maximum load: 10⁹ requests per second.
 const LOAD_MAX_MILLI: u128 = 1_000_000_000_000;
-/// Largest amount that can be meant: 10⁹ $.
+/// Maximum amount: 10⁹ dollars.
 const MONEY_MAX_PICO: u128 = 1_000_000_000_000_000_000_000;
 
-/// A decimal number as a whole number of 10^-`decimals`; none where it is no number or is finer than that.
+/// Parses a decimal as a multiple of 10^-`decimals`; `None` if it is invalid or more precise than that.
 fn fixed(text: &str, decimals: u32) -> Option<u128> {
     let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
     let digits = |t: &str| !t.is_empty() && t.len() <= 18 && t.bytes().all(|b| b.is_ascii_digit());
@@ -42,7 +42,7 @@ pub(crate) fn duration(text: &str) -> Result<Millis, Expected> {
     tidegate_process::duration::parse_millis(text).ok().filter(|ms| *ms <= DURATION_MAX_MS).map(Millis).ok_or(DURATION)
 }
 
-/// As [`duration`], and `none` for no limit, which the domain writes as 0.
+/// Like [`duration`], but `none` means no limit, which the domain represents as 0.
 pub(crate) fn duration_or_none(text: &str) -> Result<Millis, Expected> {
     if text.trim() == "none" { Ok(Millis(0)) } else { duration(text) }
 }
@@ -68,7 +68,7 @@ pub(crate) fn money(text: &str) -> Result<PicoDollars, Expected> {
     i128::try_from(value).map(PicoDollars).map_err(|_| MONEY)
 }
 
-/// `4 KB`, in bytes. Providers write GB and bill 2³⁰ bytes, so both spellings mean that.
+/// Parses a size such as `4 KB` into bytes. Providers write GB but bill 2³⁰ bytes, so GB and GiB are the same.
 pub(crate) fn size(text: &str) -> Result<u64, Expected> {
     let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).ok_or(SIZE)?);
     let shift = match unit.trim() {
@@ -91,7 +91,7 @@ pub(crate) fn gigabytes(text: &str) -> Result<u64, Expected> {
 /// `20/s`.
 pub(crate) fn start_rate(text: &str) -> Result<u32, Expected> {
     let rate = text.strip_suffix("/s").and_then(|number| number.trim_end().parse().ok());
-    rate.filter(|rate| *rate > 0).ok_or("whole pods per second, above 0, as in `20/s`")
+    rate.filter(|rate| *rate > 0).ok_or("a whole number of pods per second above 0, such as `20/s`")
 }
 
 /// `120 W`.
@@ -106,7 +106,7 @@ pub(crate) fn carbon(text: &str) -> Result<u64, Expected> {
     fixed(number, 3).filter(|mg| *mg <= 2_500_000).map(|mg| mg as u64).ok_or(CARBON)
 }
 
-/// `2026-09-20`: its first moment in UTC.
+/// Parses a date such as `2026-09-20` as midnight UTC.
 pub(crate) fn day(text: &str) -> Result<Wall, Expected> {
     moment(&format!("{}T00:00:00Z", text.trim())).map_err(|_| DAY)
 }
@@ -133,7 +133,7 @@ pub(crate) fn moment(text: &str) -> Result<Wall, Expected> {
     if !real || hour > 23 || minute > 59 || second > 59 {
         return Err(MOMENT);
     }
-    // Days since 1970 by counting leap days, with the year taken to begin in March so that February's end is last.
+    // Count days since 1970, starting the year in March so that the leap day comes last.
     let (y, m) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = y * 365 + y / 4 - y / 100 + y / 400 + (m * 153 + 2) / 5 + day - 1 - 719_468;
     Ok(Wall(((days * 24 + hour) * 60 + minute) * 60_000 + second * 1_000))
@@ -172,7 +172,7 @@ mod tests {
         }
         #[test]
         fn moments_follow_the_calendar(day in 0_i64..2_900_000, second in 0_i64..86_400) {
-            // An independent way to the date: walk whole years and months.
+            // Compute the date independently by stepping through years and months.
             let (mut year, mut left) = (1970_i64, day);
             let leap = |y: i64| (y % 4 == 0 && y % 100 != 0) || y % 400 == 0;
             while left >= if leap(year) { 366 } else { 365 } {

@@ -1,5 +1,5 @@
-//! Names the code that decides: a hash over the sources of the kernel and of the data that it works on, so that a replay can
-//! tell another kernel from a record that was tampered with. Not a seal: FNV-1a, 128 bits.
+//! Hashes the sources of the planner and the domain types, so that a replay can distinguish a different planner version
+//! from a tampered record. The hash (128-bit FNV-1a) is not cryptographic.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -30,7 +30,7 @@ fn main() -> io::Result<()> {
         sources(&dir, &mut files)?;
         files.sort();
         for file in files {
-            // The path within the room: where the repository lies changes nothing.
+            // Hash the path relative to the crate, so that the checkout location does not matter.
             take(file.strip_prefix(&dir).unwrap_or(&file).to_string_lossy().as_bytes());
             take(&[0]);
             take(&fs::read(&file)?);

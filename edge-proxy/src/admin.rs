@@ -1,4 +1,4 @@
-//! The admin address: metrics, health, readiness, and what is in use now. Read only.
+//! Read-only admin endpoints: metrics, health, readiness and the active configuration.
 
 use crate::balance::Cluster;
 use crate::listen::Listeners;

@@ -1,6 +1,6 @@
-//! The subscription: responses in, judged, answered, put to use, kept on disk.
+//! The xDS subscription: validates each response, ACKs or NACKs it, applies it and persists the result.
 //!
-//! One task owns the state. Refuses to act on silence: with every server away the edge goes on as it is.
+//! A single task owns the state. While all servers are unreachable, the edge keeps its current configuration.
 
 use crate::listen::{Bound, Listeners};
 use crate::lkg::Writer;
@@ -16,7 +16,7 @@ use tidegate_xds::client::{AdsClient, ClientConfig, ClientError, ClientEvent, No
 use tokio::sync::mpsc::Receiver;
 use tokio::sync::watch;
 
-/// How often a state that the server still stands by is written anew, so that its age on disk is that of the last word.
+/// Interval for rewriting a state that the server still confirms, so its timestamp on disk reflects the last contact.
 const TOUCH: Duration = Duration::from_secs(30);
 
 /// The owner of the accepted state.
@@ -29,17 +29,17 @@ pub(crate) struct Subscriber {
     pub(crate) writer: Writer,
     pub(crate) group: String,
     pub(crate) server: String,
-    /// Why listeners could not be bound, as it was logged last.
+    /// The bind errors that were last logged.
     pub(crate) complaint: Vec<String>,
-    /// Types to which this connection's server has answered, and nothing of it was refused.
+    /// Types for which this connection has delivered a fully accepted response.
     pub(crate) answered: BTreeSet<TypeUrl>,
     /// The next response may be of an older generation.
     pub(crate) accept_older: bool,
-    /// Where load is reported: to the server of the subscription.
+    /// Destination of load reports: the server of the subscription.
     pub(crate) reports_to: watch::Sender<Option<String>>,
 }
 
-/// How this edge subscribes: everything known, and what it holds already.
+/// Client settings for this edge: its subscriptions and the versions it already holds.
 pub(crate) fn client_config(servers: Vec<String>, node: &str, group: &str, state: &State) -> ClientConfig {
     let identity = NodeIdentity {
         id: node.to_owned(),
@@ -104,7 +104,7 @@ impl Subscriber {
     fn disconnected(&mut self, server: &str, reason: &str) {
         let reason = explained(reason);
         tracing::warn!(server, reason, "no control plane; going on with the last good state");
-        // Until now it was good, whenever it last changed.
+        // The state was valid until now, however long ago it last changed.
         self.keep_if_confirmed();
         self.answered.clear();
         self.shared.metrics.ads_connected.set(0);
@@ -112,8 +112,8 @@ impl Subscriber {
         self.shared.note(|s| s.server = None);
     }
 
-    /// The server of this connection has said all that it had to say, if only that it is nothing: it answers each new
-    /// wildcard, and listeners last but routes.
+    /// Whether this connection's server has sent its initial responses, even empty ones. It answers each new wildcard,
+    /// and listeners come last except for routes.
     fn is_confirmed(&self) -> bool {
         [TypeUrl::Cds, TypeUrl::Lds].iter().all(|t| self.answered.contains(t))
     }
@@ -124,15 +124,16 @@ impl Subscriber {
         }
     }
 
-    /// Half a state, between two responses, would be a poor thing to start from.
+    /// Persists the state only if it is complete, so the edge never starts from one captured between two responses.
     fn keep(&self) {
         if self.state.is_whole() {
             self.writer.write(self.state.save(&self.group, &self.server, self.shared.source().generation));
         }
     }
 
-    /// Makes the sockets those that the accepted state wants. Somebody may hold the address of one (a predecessor for a
-    /// moment, another program for good): that is said once, shown, and tried again; the others do not wait for it.
+    /// Binds the sockets that the accepted state requires. If an address is in use (briefly by a predecessor, or
+    /// permanently by another program), that is logged once, shown in the status and retried. Other listeners do not
+    /// wait for it.
     fn listen(&mut self) {
         let (bound, unbound) = self.listeners.bind(&self.state.listeners, &self.waiting);
         self.follow(bound);
@@ -140,7 +141,7 @@ impl Subscriber {
             return;
         }
         for why in unbound.iter().filter(|why| !self.complaint.contains(why)) {
-            tracing::error!(why, "tried again until it can be had");
+            tracing::error!(why, "retrying until the address is available");
         }
         self.shared.metrics.unbound.set(i64::try_from(unbound.len()).unwrap_or(i64::MAX));
         self.shared.note(|s| s.unbound.clone_from(&unbound));
@@ -168,7 +169,7 @@ impl Subscriber {
             tracing::error!(
                 server = self.server,
                 why,
-                "a server with an older state is left; the last good state stays"
+                "disconnecting from a server with an older state; keeping the last good state"
             );
             self.shared.note(|s| s.last_refusal = Some(why.clone()));
             client.nack(&update.token, &why).await?;
@@ -183,7 +184,7 @@ impl Subscriber {
         } else {
             count("nack");
             let why = refused.values().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-            tracing::error!(r#type = %type_url, why, "refused of the control plane's response; the last good stays");
+            tracing::error!(r#type = %type_url, why, "rejected resources from the control plane; keeping their last good versions");
             self.shared.note(|s| s.last_refusal = Some(why.clone()));
             client.nack_in_part(&update.token, refused.into_keys().collect(), &why).await?;
         }
@@ -201,8 +202,8 @@ impl Subscriber {
         Ok(())
     }
 
-    /// Why a response is not even looked at. A second server whose store lags, or was restored, would take back what the
-    /// first one decided since, drains among it.
+    /// Returns the reason to reject a response from an older generation. A server whose store lags or was restored
+    /// would undo later decisions, including drains.
     fn is_older(&mut self, update: &Update) -> Option<String> {
         let let_through = std::mem::replace(&mut self.accept_older, false);
         let (offered, held) = (update.tag?, self.shared.source().generation?);
@@ -210,7 +211,7 @@ impl Subscriber {
             return None;
         }
         if let_through {
-            tracing::warn!(offered, held, server = self.server, "an older generation is taken, as --accept-older says");
+            tracing::warn!(offered, held, server = self.server, "accepting an older generation because of --accept-older");
             return None;
         }
         Some(format!(
@@ -219,7 +220,7 @@ impl Subscriber {
         ))
     }
 
-    /// Takes what is good of a response; the rest, by name.
+    /// Applies the valid resources of a response and returns the rejected ones by name.
     fn take(&mut self, update: &Update) -> BTreeMap<String, Refused> {
         let incoming = |r: &tidegate_xds::client::AddedResource| Incoming {
             name: r.name.clone(),

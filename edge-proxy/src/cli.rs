@@ -1,4 +1,4 @@
-//! What the program is started with. Refuses what cannot be meant.
+//! Command-line arguments and their validation.
 
 use anyhow::{Context, bail};
 use std::collections::BTreeMap;
@@ -9,28 +9,28 @@ use tidegate_identity::{Access, may_call};
 use tidegate_process::duration::{self, DurationError};
 use tidegate_process::log::LogFormat;
 
-/// Tidegate's edge proxy: takes requests and sends them where the control plane wants them.
+/// Tidegate's edge proxy: routes requests as the control plane directs.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "edge-proxy", version)]
 pub struct Args {
     /// Unique name of this edge among all subscribers.
     #[arg(long)]
     pub node: String,
-    /// Client group that it belongs to: decides what it is told.
+    /// Client group of this edge, which determines the configuration it receives.
     #[arg(long)]
     pub group: String,
-    /// A control-plane server, `https://host:port` (or `http://` for plain text); give several for failover, in
-    /// the same order to all edges: which of them it begins with follows from its name.
+    /// A control-plane server, `https://host:port` (or `http://` for plaintext). Repeat for failover, in the same order
+    /// on all edges; each edge's name determines which server it tries first.
     #[arg(long = "server", required = true)]
     pub servers: Vec<String>,
-    /// Certificates towards the servers.
+    /// Certificates for connecting to the servers.
     #[command(flatten)]
     pub tls: Access,
-    /// Speak plain text beyond this machine too: to servers, and at an --admin address that others can reach.
+    /// Allow plaintext beyond this host: to servers, and on an --admin address that others can reach.
     #[arg(long)]
     pub insecure_plaintext: bool,
-    /// Take the first state that a server sends even if its generation is below the one that is held. For one start,
-    /// after the servers' store was restored from a backup on purpose.
+    /// Accept the first state a server sends even if its generation is lower than the current one. Use for one start,
+    /// after deliberately restoring the servers' store from a backup.
     #[arg(long)]
     pub accept_older: bool,
     /// Where the last known good state is kept.
@@ -39,29 +39,29 @@ pub struct Args {
     /// Address of /metrics, /healthz, /ready and /config_dump; keep it on loopback.
     #[arg(long, default_value = "127.0.0.1:9901")]
     pub admin: SocketAddr,
-    /// Binds a listener elsewhere than it says: NAME=ADDRESS:PORT.
+    /// Bind a listener to a different address than configured: NAME=ADDRESS:PORT.
     #[arg(long = "listen-override", value_parser = listen_override)]
     pub listen_overrides: Vec<(String, SocketAddr)>,
-    /// Share the addresses of listeners with other processes of this user that do the same, so that a successor can
-    /// listen before its predecessor stops. Two edges with one configuration by mistake are then no error.
+    /// Bind listeners with SO_REUSEPORT, so a replacement process can listen before the old one stops. Starting two
+    /// edges with the same configuration by mistake is then not detected.
     #[arg(long)]
     pub reuse_port: bool,
-    /// How the log is written.
+    /// Log format.
     #[arg(long, value_enum, default_value = "text")]
     pub log_format: LogFormat,
-    /// Threads that work on requests; as many as the machine has cores unless given.
+    /// Number of worker threads. Defaults to the number of cores.
     #[arg(long)]
     pub worker_threads: Option<usize>,
-    /// How long requests under way may take after SIGTERM, for instance `30s`.
+    /// How long requests in flight may take to finish after SIGTERM, for instance `30s`.
     #[arg(long, default_value = "30s", value_parser = duration)]
     pub drain_grace: Duration,
 }
 
 impl Args {
-    /// Checks what the single values cannot tell.
+    /// Validates the arguments together and returns the listener overrides.
     ///
     /// # Errors
-    /// In words for whoever started the program.
+    /// A message for the operator.
     pub fn check(&self) -> anyhow::Result<BTreeMap<String, SocketAddr>> {
         if self.node.is_empty() || self.group.is_empty() {
             bail!("--node and --group must not be empty");
@@ -74,7 +74,7 @@ impl Args {
         }
         if !self.admin.ip().is_loopback() && !self.insecure_plaintext {
             let admin = self.admin;
-            bail!("--admin {admin}: others could read it: keep it on loopback, or say --insecure-plaintext");
+            bail!("--admin {admin}: others could read it: keep it on loopback, or pass --insecure-plaintext");
         }
         let mut overrides = BTreeMap::new();
         for (name, address) in &self.listen_overrides {

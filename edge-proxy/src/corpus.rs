@@ -1,5 +1,5 @@
-//! The fuzzer's corpus, run again. Its seeds are what the control plane sends: `UPDATE_GOLDEN=1 cargo test -p edge-proxy
-//! corpus` writes them anew.
+//! Replays the fuzzing corpus. Its seeds are control-plane messages; regenerate them with
+//! `UPDATE_GOLDEN=1 cargo test -p edge-proxy corpus`.
 
 #[path = "../../fuzz/replay.rs"]
 mod replay;

@@ -1,6 +1,6 @@
-//! Doors for fuzzers, and for the tests that run over the fuzzers' corpus. Behind the feature `fuzzing`: no program has it.
+//! Entry points for fuzzers and corpus replay tests. Behind the `fuzzing` feature, which no binary enables.
 //!
-//! Each takes any bytes, says whether they were taken, and fails by a panic alone.
+//! Each accepts arbitrary bytes, returns whether they were valid, and signals a bug only by panicking.
 
 use crate::balance::{Cluster, Memory, Tried};
 use crate::lkg::{self, Saved};
@@ -44,7 +44,7 @@ fn cluster(name: &str, data: &[u8]) -> bool {
     assert_eq!(spec.name, name);
     assert!(!spec.connect_timeout.is_zero() && !spec.assignment.is_empty() || name.is_empty());
     assert!(spec.ejection.as_ref().is_none_or(|e| e.longest >= e.base && !e.interval.is_zero()));
-    assert!(spec.permitted.is_none() || !spec.permits(""), "nowhere is permitted only where anywhere is");
+    assert!(spec.permitted.is_none() || !spec.permits(""), "an empty jurisdiction is permitted only if all are");
     true
 }
 
@@ -56,7 +56,7 @@ fn assignment(name: &str, data: &[u8]) -> bool {
     true
 }
 
-/// No request goes where the law does not let it, nor to an endpoint that drains.
+/// Checks that no request goes to a forbidden jurisdiction or a draining endpoint.
 fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignment: &Assignment) {
     let spec = ClusterSpec {
         name: name.to_owned(),
@@ -106,14 +106,14 @@ fn routes(name: &str, data: &[u8]) -> bool {
             let action = table.find(host, path, &Asked);
             let to = table.clusters().collect::<BTreeSet<_>>();
             if let Some(model::Action::Forward(forward)) = action {
-                assert!(to.contains(forward.cluster.as_str()), "where it leads is known beforehand");
+                assert!(to.contains(forward.cluster.as_str()), "the route's cluster is listed by the table");
             }
         }
     }
     true
 }
 
-/// As the subscription hears it: taken is a response of which something was taken and nothing refused.
+/// Processes `data` as the subscription would. Returns true if something was accepted and nothing rejected.
 fn response(data: &[u8]) -> bool {
     let Ok(response) = DeltaDiscoveryResponse::decode(data) else { return false };
     let mut machine = ClientMachine::new(NodeIdentity { id: "edge-1".into(), ..NodeIdentity::default() });
@@ -141,7 +141,7 @@ fn saved(data: &[u8]) -> bool {
     restored(&saved)
 }
 
-/// Read as at a start. What is good is put to use, and saved again it is good again.
+/// Restores the state as at startup. A valid state must apply, and must still be valid after being saved again.
 fn restored(saved: &Saved) -> bool {
     let Ok(change) = State::restore(saved) else { return false };
     let Ok(metrics) = Metrics::new() else { return false };
@@ -157,6 +157,6 @@ fn restored(saved: &Saved) -> bool {
     }
     let kept = state.save(&saved.group, &saved.server, saved.generation);
     let file = Bytes::from(lkg::encode(&kept));
-    assert!(lkg::decode(&file, &saved.group).is_ok_and(|kept| State::restore(&kept).is_ok()), "good once, good again");
+    assert!(lkg::decode(&file, &saved.group).is_ok_and(|kept| State::restore(&kept).is_ok()), "a valid state survives saving and loading");
     true
 }

@@ -1,5 +1,6 @@
-//! The bytes of the edge's own formats, kept: the state on disk, and the load report with its measure of time. After a change
-//! that is meant: `UPDATE_GOLDEN=1 cargo test -p edge-proxy golden`, and a new version where an older part could not read it.
+//! Golden bytes of the edge's own formats: the state on disk, and the load report with its latency metric. After an
+//! intended change, run `UPDATE_GOLDEN=1 cargo test -p edge-proxy golden`, and bump the format version if older
+//! components could not read it.
 
 use crate::lkg::{self, Saved, SavedResource};
 use crate::metrics::Metrics;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_xds::client::{LoadMachine, LoadSource, NodeIdentity};
 
-/// The kept bytes of `file`, after a look that what is made now is the same.
+/// Asserts that `made` equals the golden `file`, and returns its bytes.
 fn golden(file: &str, made: &[u8]) -> Vec<u8> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file);
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -24,7 +25,7 @@ fn golden(file: &str, made: &[u8]) -> Vec<u8> {
     kept
 }
 
-/// An edge that is newer than the state on its disk must come up on it with every server dead.
+/// An upgraded edge must start from an older state file while all servers are down.
 #[test]
 fn the_state_on_disk_keeps_its_bytes() {
     let resource = |type_url: &str, name: &str, version: &str, value: &'static [u8]| SavedResource {
@@ -54,8 +55,8 @@ fn the_state_on_disk_keeps_its_bytes() {
     }
 }
 
-/// What the servers read: `tidegate-xds` reads the same files in its tests. A server that does not ask for endpoints gets what
-/// edges told before they knew any.
+/// The server tests in `tidegate-xds` read the same files. A server that does not request endpoints gets the format
+/// from before per-endpoint reports.
 #[test]
 fn a_load_report_keeps_its_bytes() {
     let shared = Shared::new(Arc::new(Metrics::new().unwrap()));

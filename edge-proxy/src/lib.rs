@@ -1,9 +1,9 @@
-//! Tidegate's edge proxy on Pingora: takes requests at the border of the network and sends them where the control plane
-//! wants them.
+//! Tidegate's edge proxy, built on Pingora. It accepts requests at the network edge and routes them as the control
+//! plane directs.
 //!
-//! Owns obeying: the split, the permitted places, the refusals, and going on with the last good state when every server
-//! is away. Refuses to decide: no weight, no class and no place is chosen here. [`Edge`] is the whole program without
-//! its command line.
+//! It enforces the traffic split, permitted locations and refusals, and keeps serving the last known good state while
+//! all servers are unreachable. It makes no routing decisions of its own. [`Edge`] is the whole program except the
+//! command line.
 
 mod admin;
 mod ads;
@@ -67,15 +67,15 @@ impl std::fmt::Debug for Edge {
 }
 
 impl Edge {
-    /// Starts it on the current runtime: from the disk first, then from the servers.
+    /// Starts the edge on the current runtime. It loads the state on disk first, then subscribes to the servers.
     ///
     /// # Errors
-    /// In words for whoever started the program.
+    /// A message for the operator.
     pub async fn start(args: &Args) -> anyhow::Result<Self> {
         let overrides = args.check()?;
-        // Another library may have been first; there is only one provider in this program.
+        // Another library may have installed it already; this program has only one provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        // An edge has to come up from its disk whatever lies in its files.
+        // An edge must be able to start from its saved state even if its certificate files are invalid.
         let identity = Identity::open_or_wait(&args.tls, Part::Edge, Some(&args.group))?;
         let metrics = Arc::new(Metrics::new().context("metrics")?);
         let shared = Arc::new(Shared::new(Arc::clone(&metrics)));
@@ -90,7 +90,7 @@ impl Edge {
 
         let mut helpers =
             vec![tokio::spawn(tick(Arc::clone(&shared))), tokio::spawn(Identity::watch(identity.clone()))];
-        // What cannot be had yet is said and tried again by the subscriber.
+        // The subscriber logs and retries any address that cannot be bound yet.
         listeners.follow(&state.listeners, listeners.bind(&state.listeners, &[]).0);
         let pages = admin::Admin {
             shared: Arc::clone(&shared),
@@ -105,7 +105,7 @@ impl Edge {
                 None => once_free(admin).await,
             };
             if let Err(error) = axum::serve(socket, admin::router(pages)).await {
-                tracing::error!(%error, "the admin address is gone");
+                tracing::error!(%error, "the admin server stopped");
             }
         }));
         let mut config = ads::client_config(args.servers.clone(), &args.node, &args.group, &state);
@@ -132,7 +132,7 @@ impl Edge {
         Ok(Self { shared, listeners, admin, subscription, client: task, reporter, helpers })
     }
 
-    /// Where the admin pages are.
+    /// Address of the admin pages.
     #[must_use]
     pub fn admin_addr(&self) -> SocketAddr {
         self.admin
@@ -144,19 +144,20 @@ impl Edge {
         self.listeners.addresses()
     }
 
-    /// Stops accepting, lets what is under way finish for at most `grace`, and ends. True: all of it finished.
+    /// Stops accepting, waits at most `grace` for requests in flight, and shuts down. Returns whether they all
+    /// finished.
     pub async fn shutdown(self, grace: Duration) -> bool {
         self.shared.draining.store(true, Ordering::Relaxed);
-        // First of all, so that a successor can have the addresses.
+        // Do this first, so that a replacement process can bind the addresses.
         self.listeners.stop_all();
-        // Nothing new may open a listener now.
+        // Stop the subscription, so that no update opens a listener.
         self.subscription.abort();
         let _ = self.subscription.await;
         self.client.abort();
         // Again: the subscription may have opened one meanwhile.
         self.listeners.stop_all();
         let finished = tokio::time::timeout(grace, self.listeners.tasks.wait()).await.is_ok();
-        // No route moves here any more: a session must not outlive the edge that would cut it.
+        // Close database sessions: this edge no longer follows route changes, so it could not cut them later.
         self.shared.relays.follow(std::iter::empty());
         self.reporter.abort();
         self.helpers.iter().for_each(JoinHandle::abort);
@@ -164,7 +165,7 @@ impl Edge {
     }
 }
 
-/// Connects by the certificates as they stand at that moment.
+/// Connector that uses the current certificates for each connection.
 fn by(identity: Option<Arc<Identity>>) -> Connect {
     Connect::new(move |endpoint| {
         let identity = identity.clone();
@@ -172,8 +173,8 @@ fn by(identity: Option<Arc<Identity>>) -> Connect {
     })
 }
 
-/// The admin socket; none where another process has it. That may be this edge's predecessor, which ends what it has under
-/// way and accepts nothing more: requests must not wait for that.
+/// Binds the admin socket. Returns `None` if the address is in use, possibly by this edge's predecessor while it
+/// drains. Serving requests must not wait for that.
 async fn admin_socket(address: SocketAddr) -> std::io::Result<Option<TcpListener>> {
     match TcpListener::bind(address).await {
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
@@ -194,7 +195,7 @@ async fn once_free(address: SocketAddr) -> TcpListener {
     }
 }
 
-/// The state on disk, put to use before any server has answered.
+/// Loads and applies the state on disk, before any server has responded.
 fn boot(directory: &Path, group: &str, shared: &Shared) -> State {
     let mut state = State::default();
     let saved = match lkg::load(directory, group) {
@@ -224,7 +225,7 @@ fn boot(directory: &Path, group: &str, shared: &Shared) -> State {
     tracing::warn!(
         generation = saved.generation,
         server = saved.server,
-        "serving the state on disk until a server speaks"
+        "serving the state on disk until a server responds"
     );
     state
 }
@@ -238,7 +239,7 @@ fn refuse_saved(directory: &Path, why: &str) {
     }
 }
 
-/// Lets back in who was out for long enough, and notices when this process stood still.
+/// Periodically readmits hosts whose ejection has expired, and detects stalls of this process.
 async fn tick(shared: Arc<Shared>) {
     let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -247,7 +248,7 @@ async fn tick(shared: Arc<Shared>) {
         let now_ms = shared.now_ms();
         if shared.stall.tick(now_ms) {
             shared.metrics.stalls.inc();
-            tracing::warn!("this process stood still; failures of that time count for nobody");
+            tracing::warn!("this process stalled; failures during the stall are not counted against any host");
         }
         let table = shared.table.load_full();
         table.clusters.values().for_each(|slot| slot.load().tick(now_ms));

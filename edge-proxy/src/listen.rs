@@ -1,7 +1,7 @@
-//! Listeners: sockets that follow what the control plane wants.
+//! Opens and closes listening sockets as the control plane directs, and accepts connections.
 //!
-//! Owns accepting: each listener has its own proxy and its own shutdown, so that one can go while the others stay.
-//! Refuses connections over a written limit rather than running out of files.
+//! Each listener has its own proxy and shutdown signal, so one can be removed without affecting the others. Connections
+//! over a fixed limit are refused, to avoid running out of file descriptors.
 
 use crate::model::{ListenerSpec, Serves};
 use crate::proxy::Edge;
@@ -27,8 +27,8 @@ use tokio_util::task::TaskTracker;
 /// Connections of clients at one time, over all listeners.
 const CONNECTIONS_MAX: usize = 20_000;
 const BACKLOG: u32 = 4_096;
-/// How long after the last accept the connections that wait for a request are closed: one that was opened just before has
-/// this long to send its first, and a kept one that is in use hears `Connection: close` first.
+/// Delay between the last accept and closing idle connections. A newly opened connection has this long to send its
+/// first request, and a keep-alive connection in use gets `Connection: close` first.
 const LINGER: Duration = Duration::from_millis(200);
 
 struct Running {
@@ -43,14 +43,14 @@ pub(crate) struct Listeners {
     shared: Arc<Shared>,
     conf: Arc<ServerConf>,
     overrides: BTreeMap<String, SocketAddr>,
-    /// Another process that does the same may listen at the same addresses: a predecessor or a successor.
+    /// Use `SO_REUSEPORT`, so a predecessor or replacement process can listen on the same addresses.
     reuse_port: bool,
     running: Mutex<BTreeMap<String, Running>>,
     connections: Arc<AtomicUsize>,
     pub(crate) tasks: TaskTracker,
 }
 
-/// A socket that was bound before the change that wants it is accepted. Connections wait in its queue.
+/// A socket that is bound but not yet served. Connections wait in its accept queue.
 pub(crate) struct Bound(ListenerSpec, SocketAddr, TcpListener);
 
 impl Bound {
@@ -83,7 +83,8 @@ impl Listeners {
         self.overrides.get(&spec.name).copied().unwrap_or(spec.address)
     }
 
-    /// Binds what is not bound yet; also why what could not be was not. Nothing is served until [`Listeners::follow`].
+    /// Binds the listeners that are not bound yet, and returns an error message for each failure. Nothing is served
+    /// until [`Listeners::follow`].
     pub(crate) fn bind(&self, wanted: &BTreeMap<String, ListenerSpec>, waiting: &[Bound]) -> (Vec<Bound>, Vec<String>) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut bound, mut unbound) = (Vec::new(), Vec::new());
@@ -103,7 +104,7 @@ impl Listeners {
         (bound, unbound)
     }
 
-    /// Makes the running listeners those that are wanted.
+    /// Starts and stops listeners to match `wanted`.
     pub(crate) fn follow(&self, wanted: &BTreeMap<String, ListenerSpec>, bound: Vec<Bound>) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         for Bound(spec, address, listener) in bound {
@@ -137,7 +138,7 @@ impl Listeners {
         running.iter().map(|(name, r)| (name.clone(), r.bound)).collect()
     }
 
-    /// Stops accepting, after what already waits in the queue; connections end after the request that they are at.
+    /// Stops accepting once the accept queue is empty. Connections close after their current request.
     pub(crate) fn stop_all(&self) {
         let all = std::mem::take(&mut *self.running.lock().unwrap_or_else(PoisonError::into_inner));
         all.values().for_each(retire);
@@ -177,7 +178,7 @@ fn listen(address: SocketAddr, reuse_port: bool) -> std::io::Result<TcpListener>
     socket.listen(BACKLOG)
 }
 
-/// Who takes the connections of a listener.
+/// Handler for a listener's connections.
 #[derive(Clone)]
 enum Proxy {
     Http(Arc<HttpProxy<Edge>>),
@@ -209,7 +210,7 @@ impl Accept {
             match accepted {
                 Ok((socket, _)) => self.serve(socket),
                 Err(error) => {
-                    // Out of files, mostly: the connection stays in the queue until one is free.
+                    // Usually out of file descriptors. The connection stays queued until one is free.
                     tracing::warn!(%error, "could not accept");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
@@ -222,8 +223,8 @@ impl Accept {
         }
     }
 
-    /// To its client a connection in the queue stands: closing the socket would reset it. So the queue is emptied first,
-    /// past tokio, which may not have heard of the newest ones.
+    /// Empties the accept queue before closing the socket, which would reset connections that clients consider
+    /// established. Bypasses tokio, which may not have seen the newest ones.
     fn take_the_rest(&self, listener: TcpListener) {
         let Ok(listener) = listener.into_std() else { return };
         for _ in 0..2 * BACKLOG {
@@ -273,7 +274,7 @@ impl Accept {
     }
 }
 
-/// One connection in the count, until it ends in whatever way.
+/// Keeps a connection counted until it is dropped.
 struct Counted(Arc<Shared>, Arc<AtomicUsize>);
 
 impl Drop for Counted {

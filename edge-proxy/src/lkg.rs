@@ -1,8 +1,8 @@
 //! The last known good state on disk.
 //!
-//! Owns the file: a magic line, the SHA-256 of the body in hex, the body. Written to another name, synced, renamed.
-//! Refuses a file whose hash, format, node's group or content is not what it should be; such a file is moved aside so
-//! that somebody can look at it, and the edge starts empty.
+//! The file holds a magic line, the body's SHA-256 in hex, and the body. It is written to a temporary name, synced and
+//! renamed. A file with a wrong hash, format, client group or content is moved aside for inspection, and the edge
+//! starts empty.
 
 use bytes::Bytes;
 use prost::Message;
@@ -35,7 +35,7 @@ pub(crate) struct SavedResource {
 /// A whole state.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Saved {
-    /// Client group that it was told to. Another group's state would be another law.
+    /// The client group it was sent to. Another group's state would have different residency rules.
     #[prost(string, tag = "1")]
     pub(crate) group: String,
     #[prost(uint64, tag = "2")]
@@ -108,7 +108,7 @@ pub(crate) fn load(directory: &Path, group: &str) -> Result<Option<Saved>, LoadE
     }
 }
 
-/// Moves a file that cannot be used out of the way. Where it went.
+/// Moves an unusable file aside and returns its new path.
 pub(crate) fn set_aside(directory: &Path) -> std::io::Result<PathBuf> {
     let stamp = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_millis());
     let aside = directory.join(format!("{FILE}.refused-{stamp}"));
@@ -116,7 +116,7 @@ pub(crate) fn set_aside(directory: &Path) -> std::io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// Replaces the state; old or new is there at any time, also after a crash.
+/// Replaces the state atomically: even after a crash, either the old or the new file is there.
 pub(crate) fn store(directory: &Path, state: &Saved) -> std::io::Result<()> {
     let temporary = directory.join(format!("{FILE}.new"));
     let mut file = File::create(&temporary)?;
@@ -133,7 +133,7 @@ struct Desk {
     closed: bool,
 }
 
-/// Writes on a thread of its own. When states come faster than the disk takes them, the newest wins.
+/// Writes states on a dedicated thread. If they arrive faster than the disk can write, only the newest is written.
 #[derive(Debug)]
 pub(crate) struct Writer {
     desk: Arc<(Mutex<Desk>, Condvar)>,
@@ -151,7 +151,7 @@ impl Writer {
                     Ok(()) => metrics.lkg_written.set(i64::try_from(state.wall_ms / 1000).unwrap_or(i64::MAX)),
                     Err(error) => {
                         metrics.lkg_errors.inc();
-                        tracing::error!(%error, directory = %directory.display(), "the state could not be kept on disk");
+                        tracing::error!(%error, directory = %directory.display(), "failed to write the state to disk");
                     }
                 }
             }
@@ -168,7 +168,7 @@ impl Writer {
 }
 
 impl Drop for Writer {
-    /// What is on the desk is still written.
+    /// Writes any pending state before returning.
     fn drop(&mut self) {
         let (desk, bell) = &*self.desk;
         desk.lock().unwrap_or_else(PoisonError::into_inner).closed = true;

@@ -1,7 +1,7 @@
-//! How much goes where, for the servers' load reports: running totals by cluster and place.
+//! Running request totals by cluster and locality, for load reports.
 //!
-//! Owns the counts of a place for as long as anybody uses it: a place that has left the table is counted on until the
-//! last request there has ended, which is what a drain waits for. Refuses to know who reads the totals.
+//! A locality's counters last while anything references them. One that has left the routing table is still reported
+//! until its last request ends, which is what a drain waits for.
 
 use crate::shared::Shared;
 use std::collections::BTreeMap;
@@ -11,13 +11,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_proto::load::RESPONSE_MS;
 use tidegate_xds::client::{ClusterTotals, EndpointTotals, LoadSource, MetricTotals, PlaceTotals};
 
-/// Places that are counted; more are served and not reported.
+/// Maximum localities tracked. Any beyond this are served but not reported.
 const PLACES_MAX: usize = 20_000;
 
 /// Cluster, region, zone.
 type Key = (String, String, String);
 
-/// Requests, how they ended, and how long the good answers took.
+/// Request counts by result, and the latency of successful responses.
 #[derive(Debug, Default)]
 struct Counts {
     issued: AtomicU64,
@@ -41,7 +41,7 @@ impl Counts {
         self.timed.fetch_add(1, Ordering::Release);
     }
 
-    /// Never a request without its time: how many are timed is read first.
+    /// Reads the count first, so every counted request has its time in the sum.
     fn took(&self) -> MetricTotals {
         let finished = self.timed.load(Ordering::Acquire);
         MetricTotals { name: RESPONSE_MS, finished, total: self.took_ms.load(Ordering::Relaxed) }
@@ -74,7 +74,7 @@ pub(crate) struct PlaceLoad {
 }
 
 impl PlaceLoad {
-    /// The counts of an endpoint there, the same for as long as anybody holds them.
+    /// An endpoint's counters. The same instance is returned while it is referenced.
     pub(crate) fn host(&self, address: SocketAddr) -> Arc<HostLoad> {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         hosts.entry(address).or_default().used()
@@ -85,21 +85,21 @@ impl PlaceLoad {
         host.0.issued.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Ends what was begun; without a result where the client went away before one.
+    /// Records the end of a request. `good` is `None` if the client disconnected before a result.
     pub(crate) fn end(&self, host: &HostLoad, good: Option<bool>) {
         host.0.end(good);
         self.all.end(good);
         self.ended.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A good answer's head came so long after the request had been sent.
+    /// Records the time from sending a request to the headers of a successful response.
     pub(crate) fn answered(&self, host: &HostLoad, took_ms: u64) {
         host.0.answered(took_ms);
         self.all.answered(took_ms);
     }
 
     fn totals(&self, region: &str, zone: &str) -> PlaceTotals {
-        // What has ended is read first: a request in between counts as open, never as less than nothing.
+        // Read `ended` first, so a concurrent request counts as in flight and the difference is never negative.
         let ended = self.ended.load(Ordering::Acquire);
         let issued = self.all.issued.load(Ordering::Relaxed);
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -117,11 +117,11 @@ impl PlaceLoad {
     }
 }
 
-/// Counts that are kept while anybody uses them, and told once more after that.
+/// Counters that are kept while referenced, and reported once more afterwards.
 #[derive(Debug, Default)]
 struct Entry<T> {
     load: Arc<T>,
-    /// Nobody used it any more when the totals were last taken: they were the final ones.
+    /// Unreferenced when the totals were last read, so those totals were final.
     last: bool,
 }
 
@@ -131,19 +131,19 @@ impl<T> Entry<T> {
         Arc::clone(&self.load)
     }
 
-    /// Who uses it can only have been given it by [`Self::used`], under the same lock.
+    /// New references come only from [`Self::used`], under the same lock.
     fn read(&mut self) -> &T {
         self.last = Arc::strong_count(&self.load) == 1;
         &self.load
     }
 }
 
-/// All places.
+/// Counters of all localities.
 #[derive(Debug, Default)]
 pub(crate) struct Loads(Mutex<BTreeMap<Key, Entry<PlaceLoad>>>);
 
 impl Loads {
-    /// The counts of a place, the same for as long as anybody holds them.
+    /// A locality's counters. The same instance is returned while it is referenced.
     pub(crate) fn place(&self, cluster: &str, region: &str, zone: &str) -> Arc<PlaceLoad> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (cluster.to_owned(), region.to_owned(), zone.to_owned());
@@ -162,7 +162,7 @@ impl Loads {
         all.retain(|_, entry| !entry.last);
         let mut by_cluster: BTreeMap<String, Vec<PlaceTotals>> = BTreeMap::new();
         for ((cluster, region, zone), entry) in all.iter_mut() {
-            // Places of the table and requests under way hold it.
+            // The routing table and requests in flight hold the references.
             by_cluster.entry(cluster.clone()).or_default().push(entry.read().totals(region, zone));
         }
         by_cluster

@@ -1,4 +1,4 @@
-//! The program: command line, log, runtime, signals. Owns nothing else.
+//! Entry point: command line, logging, runtime and signal handling.
 
 use clap::Parser;
 use edge_proxy::{Args, Edge};
@@ -13,7 +13,7 @@ fn main() -> anyhow::Result<()> {
     tidegate_process::log::init(args.log_format, "info,pingora=error");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(args.threads()).enable_all().build()?;
     let done = runtime.block_on(run(&args));
-    // Requests that outlived the grace are cut here.
+    // Aborts any requests that outlived the grace period.
     runtime.shutdown_background();
     done
 }
@@ -26,7 +26,7 @@ async fn run(args: &Args) -> anyhow::Result<()> {
     if edge.shutdown(args.drain_grace).await {
         tracing::info!("every request finished");
     } else {
-        tracing::warn!("the grace is over; what is left is cut");
+        tracing::warn!("the grace period has ended; closing the remaining requests");
     }
     Ok(())
 }

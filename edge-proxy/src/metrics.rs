@@ -1,4 +1,4 @@
-//! Counters and gauges. Owns their names and the bound on labels. Refuses labels that a client could choose.
+//! Prometheus metrics. Label cardinality is bounded, and no label value comes from a client.
 
 use crate::load::Loads;
 use prometheus::{Encoder, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 const PLACES_MAX: usize = 4_000;
 const CODES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
-/// What is counted for one class at one region. Looked up when a cluster is built, never per request.
+/// Metrics for one class in one region. Looked up when a cluster is built, never per request.
 #[derive(Debug)]
 pub(crate) struct PlaceMeters {
     codes: [IntCounter; 5],
@@ -59,7 +59,7 @@ impl PlaceMeters {
     }
 }
 
-/// All of them.
+/// All metrics of the edge.
 pub(crate) struct Metrics {
     registry: Registry,
     upstream: IntCounterVec,
@@ -72,7 +72,7 @@ pub(crate) struct Metrics {
     out: IntGaugeVec,
     wanted: IntGaugeVec,
     places: Mutex<BTreeMap<(String, String), Arc<PlaceMeters>>>,
-    /// For load reports; not shown.
+    /// Counters for load reports; not exported to Prometheus.
     pub(crate) loads: Loads,
     /// Requests answered to clients, by status class.
     pub(crate) requests: IntCounterVec,
@@ -136,21 +136,21 @@ impl Metrics {
         Ok(Self {
             upstream: make.counters(
                 "upstream_responses_total",
-                "Answers of backends.",
+                "Responses from backends.",
                 &["class", "region", "code"],
             )?,
-            upstream_failed: make.counters("upstream_failures_total", "Tries without an answer.", &place)?,
-            picked: make.counters("split_picked_total", "First tries, by where the split sent them.", &place)?,
-            tries: make.counters("upstream_tries_total", "Tries begun, retries included.", &place)?,
-            active: make.gauges("upstream_active_requests", "Tries under way.", &place)?,
-            streams: make.gauges("upstream_active_streams", "Tries under way on routes without an end.", &place)?,
-            ejections: make.counters("ejections_total", "Times that an endpoint was taken out.", &place)?,
-            out: make.gauges("ejected_endpoints", "Endpoints that are out now.", &place)?,
-            wanted: make.gauges("split_wanted_bps", "The split as the control plane wants it.", &place)?,
+            upstream_failed: make.counters("upstream_failures_total", "Attempts that got no response.", &place)?,
+            picked: make.counters("split_picked_total", "First attempts, by the region that the split chose.", &place)?,
+            tries: make.counters("upstream_tries_total", "Attempts started, including retries.", &place)?,
+            active: make.gauges("upstream_active_requests", "Attempts in flight.", &place)?,
+            streams: make.gauges("upstream_active_streams", "Attempts in flight on routes without a timeout.", &place)?,
+            ejections: make.counters("ejections_total", "Endpoint ejections.", &place)?,
+            out: make.gauges("ejected_endpoints", "Endpoints currently ejected.", &place)?,
+            wanted: make.gauges("split_wanted_bps", "Target traffic share from the control plane, in basis points.", &place)?,
             places: Mutex::default(),
             loads: Loads::default(),
             requests: make.counters("requests_total", "Requests answered.", &["class", "code"])?,
-            retries: make.counters("retries_total", "Tries after a failed one.", &["class", "kind"])?,
+            retries: make.counters("retries_total", "Retries.", &["class", "kind"])?,
             retries_denied: make.counters("retries_denied_total", "Retries that were not made.", &["class", "why"])?,
             refusals: make.counters("refusals_total", "Requests that the edge refused.", &["class", "reason"])?,
             shed: make.counters("shed_total", "Requests shed.", &["class"])?,
@@ -159,20 +159,20 @@ impl Metrics {
                 "Endpoints of the assignment that the class does not permit; never used.",
                 &["class"],
             )?,
-            updates: make.counters("ads_updates_total", "Responses of the control plane.", &["type", "answer"])?,
-            ads_connected: make.gauge("ads_connected", "1: a control-plane stream stands.")?,
+            updates: make.counters("ads_updates_total", "Responses from the control plane.", &["type", "answer"])?,
+            ads_connected: make.gauge("ads_connected", "1 while a control-plane stream is connected.")?,
             ads_generation: make.gauge("ads_generation", "Newest accepted generation.")?,
             last_update: make.gauge("last_update_timestamp_seconds", "When a response was last accepted.")?,
-            lkg_written: make.gauge("last_known_good_timestamp_seconds", "When the state on disk was good.")?,
+            lkg_written: make.gauge("last_known_good_timestamp_seconds", "When the state on disk was last known to be good.")?,
             lkg_errors: make.counter("last_known_good_errors_total", "Failed writes of the state.")?,
             from_disk: make.gauge("booted_from_disk", "1: no server has confirmed the state since the start.")?,
             older_refused: make.counter(
                 "older_generation_refused_total",
-                "Responses refused because their generation is below the one that is held.",
+                "Responses rejected because their generation is older than the current one.",
             )?,
-            unbound: make.gauge("listeners_unbound", "Listeners whose address could not be had; tried again.")?,
-            stalls: make.counter("stalls_total", "Times that the whole process stood still.")?,
-            connections: make.gauge("downstream_connections", "Connections of clients.")?,
+            unbound: make.gauge("listeners_unbound", "Listeners whose address could not be bound; binding is retried.")?,
+            stalls: make.counter("stalls_total", "Stalls of the whole process.")?,
+            connections: make.gauge("downstream_connections", "Open client connections.")?,
             connections_refused: make.counter("downstream_connections_refused_total", "Connections over the limit.")?,
             registry,
         })
@@ -206,7 +206,7 @@ impl Metrics {
         self.requests.with_label_values(&[class, code]).inc();
     }
 
-    /// The text that Prometheus reads.
+    /// Renders the Prometheus text format.
     pub(crate) fn text(&self) -> String {
         let mut out = Vec::new();
         if TextEncoder::new().encode(&self.registry.gather(), &mut out).is_err() {

@@ -1,7 +1,8 @@
-//! TCP sessions to databases: bytes are copied both ways and never read.
+//! Relays TCP sessions to databases, copying bytes in both directions without inspecting them.
 //!
-//! INVARIANT: once [`Relays::cuts_done`] returns, no session is open to a member, or under an epoch, that the routes no longer name.
-//! The subscriber awaits it before it answers a response: rule 17 of `docs/promotion.md`.
+//! INVARIANT: once [`Relays::cuts_done`] returns, no session is open to a member, or under an epoch, that the routes no
+//! longer name. The subscriber awaits it before acknowledging a response: rule 17 of
+//! `docs/concepts/database-failover.md`.
 
 use crate::model::{HostPort, TcpCluster};
 use nix::sys::socket::{setsockopt, sockopt};
@@ -36,7 +37,7 @@ struct Route {
 struct Table {
     /// By listener.
     routes: BTreeMap<String, Route>,
-    /// Sessions that were told to end.
+    /// Cancelled sessions that may not have closed yet.
     ending: Vec<TaskTracker>,
 }
 
@@ -49,7 +50,7 @@ impl Relays {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the routes (listener, epoch, cluster), and tells every session to end that they do not cover.
+    /// Applies the routes (listener, epoch, cluster) and cancels every session that they do not cover.
     pub(crate) fn follow<'a>(&self, wanted: impl Iterator<Item = (&'a str, Option<u64>, &'a TcpCluster)>) {
         let mut table = self.table();
         let mut before = std::mem::take(&mut table.routes);
@@ -78,7 +79,7 @@ impl Relays {
         }
     }
 
-    /// Waits until every session that was told to end has closed its sockets. That depends on no peer.
+    /// Waits until every cancelled session has closed its sockets. This does not depend on any peer.
     pub(crate) async fn cuts_done(&self) {
         let ending = std::mem::take(&mut self.table().ending);
         for sessions in ending {
@@ -90,7 +91,8 @@ impl Relays {
     pub(crate) async fn serve(&self, listener: &str, client: TcpStream) {
         let Some(route) = self.next(listener) else { return };
         for Link { to: (host, port), cut, sessions } in &route.links {
-            // Counted before the cut is looked at: either the cut waits for this session, or the session sees the cut.
+            // Take the token before checking for cancellation: either the cut waits for this session, or the session
+            // sees the cut.
             let _counted = sessions.token();
             let connect = timeout(route.connect_timeout, TcpStream::connect((host.as_str(), *port)));
             match cut.run_until_cancelled(connect).await {
@@ -124,7 +126,7 @@ async fn relay(mut client: TcpStream, mut member: TcpStream, cut: &CancellationT
         () = cut.cancelled() => {}
         _ = copy_bidirectional(&mut client, &mut member) => return,
     }
-    // By a reset: after an orderly close the kernel would still deliver what it has queued, a COMMIT perhaps.
+    // Close with a reset. After an orderly close, the OS would still deliver queued data, possibly a COMMIT.
     for socket in [&member, &client] {
         let _ = setsockopt(socket, sockopt::Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 });
     }
@@ -147,7 +149,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// On one thread, so that the session can end only while the cut is awaited.
+    /// Single-threaded, so the session can end only while the cut is awaited.
     #[tokio::test]
     async fn a_cut_is_done_when_the_sockets_are_closed_and_no_sooner() -> std::io::Result<()> {
         let (door, relays) = (TcpListener::bind("127.0.0.1:0").await?, Arc::new(Relays::default()));

@@ -1,21 +1,21 @@
-//! Whether a failed try is followed by another one. Pure.
+//! Decides whether a failed attempt may be retried.
 //!
-//! Only GET, HEAD and OPTIONS are ever sent twice. Everything else is tried elsewhere only when no connection was made:
-//! then no byte of it left this process. A route's policy can only narrow this.
+//! Only GET, HEAD and OPTIONS are ever sent twice. Other methods are retried only if no connection was made, so no byte
+//! left this process. A route's policy can only narrow this.
 
 use crate::model::RetryOn;
 use http::Method;
 
-/// How a try failed.
+/// How an attempt failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// No connection: refused, unreachable, or not in time.
     Connect,
-    /// The connection ended before the head of an answer.
+    /// The connection closed before the response headers.
     Reset,
-    /// No head of an answer in time.
+    /// The response headers did not arrive in time.
     PerTryTimeout,
-    /// An answer of 500 and up.
+    /// A status of 500 or above.
     Status(u16),
 }
 

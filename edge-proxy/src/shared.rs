@@ -1,6 +1,7 @@
-//! What requests read: the table, swapped whole or by one cluster, and the marks that all parts look at.
+//! State shared with request handlers: the routing table and process-wide flags.
 //!
-//! Owns the swap and the retirement of what was swapped out. Refuses to be edited in place.
+//! The table is never edited in place. It is swapped whole or one cluster at a time, and old values are freed on a
+//! background thread.
 
 use crate::balance::{Cluster, Memory};
 use crate::metrics::Metrics;
@@ -15,7 +16,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-/// One cluster's place in the table: a reweight swaps what is in it and touches nothing else.
+/// A cluster's slot in the table. A weight change swaps only its content.
 pub(crate) type Slot = Arc<ArcSwap<Cluster>>;
 
 /// Everything that a request needs.
@@ -31,10 +32,10 @@ pub(crate) struct Source {
     pub(crate) server: Option<String>,
     pub(crate) generation: Option<u64>,
     pub(crate) accepted_at: Option<SystemTime>,
-    /// When the state that was loaded from disk had been good; `None` once a server has spoken.
+    /// When the state loaded from disk was last known good. `None` once a server has confirmed the state.
     pub(crate) disk_good_at: Option<SystemTime>,
     pub(crate) last_refusal: Option<String>,
-    /// Why listeners do not listen.
+    /// Bind errors of listeners that are not listening.
     pub(crate) unbound: Vec<String>,
     pub(crate) ready: bool,
 }
@@ -43,7 +44,7 @@ pub(crate) struct Source {
 pub(crate) struct Shared {
     pub(crate) table: ArcSwap<Table>,
     pub(crate) metrics: Arc<Metrics>,
-    /// What all clusters know of endpoints and places.
+    /// Endpoint and locality health, shared by all clusters.
     pub(crate) memory: Memory,
     pub(crate) relays: Relays,
     pub(crate) stall: Stall,
@@ -83,7 +84,7 @@ impl Shared {
         self.janitor.retire(old);
     }
 
-    /// An endpoint went out: every cluster that has it computes its shares again.
+    /// Recomputes the shares of every cluster that contains a newly ejected endpoint.
     pub(crate) fn went_out(&self, address: SocketAddr) {
         for slot in self.table.load().clusters.values() {
             let cluster = slot.load();
@@ -106,13 +107,13 @@ impl Shared {
 #[derive(Debug)]
 struct Janitor(SyncSender<Arc<dyn Any + Send + Sync>>);
 
-/// Things that may wait for the janitor. More are dropped where they are: slower, not wrong.
+/// Capacity of the janitor's queue. Beyond it, values are dropped inline, which is only slower.
 const RETIRED_MAX: usize = 1_024;
 
 impl Janitor {
     fn start() -> Self {
         let (sender, retired) = sync_channel(RETIRED_MAX);
-        // Without the thread, too, things are dropped where they are.
+        // Without the thread, values are also dropped inline.
         let spawned = std::thread::Builder::new().name("janitor".into()).spawn(move || sweep(&retired));
         if let Err(error) = spawned {
             tracing::warn!(%error, "no janitor thread");
@@ -137,20 +138,21 @@ fn sweep(retired: &Receiver<Arc<dyn Any + Send + Sync>>) {
     }
 }
 
-/// Notices that this whole process stood still (a paused machine, a starved one): failures of that time are its own.
+/// Detects stalls of the whole process (a paused or starved host), so failures during one are not attributed to
+/// endpoints.
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
     last_tick_ms: AtomicU64,
     until_ms: AtomicU64,
 }
 
-/// How often it ticks.
+/// Tick interval.
 pub(crate) const TICK_MS: u64 = 100;
 /// A tick this much late means a stall.
 const LATE_MS: u64 = 500;
 
 impl Stall {
-    /// True: there was a stall before this tick.
+    /// Returns true if a stall preceded this tick.
     pub(crate) fn tick(&self, now_ms: u64) -> bool {
         let last = self.last_tick_ms.swap(now_ms, Ordering::Relaxed);
         let late = now_ms.saturating_sub(last) > TICK_MS + LATE_MS;
@@ -160,8 +162,8 @@ impl Stall {
         late
     }
 
-    /// Whether a result of a try that began at `began_ms` says something about the endpoint. The tick itself may come
-    /// after the results of a stall, so a tick that is overdue counts as well.
+    /// Whether the result of an attempt begun at `began_ms` reflects the endpoint rather than a stall. Results may
+    /// arrive before the tick that detects a stall, so an overdue tick also counts as one.
     pub(crate) fn counts(&self, began_ms: u64, now_ms: u64) -> bool {
         let overdue = now_ms.saturating_sub(self.last_tick_ms.load(Ordering::Relaxed)) > TICK_MS + LATE_MS;
         !overdue && (self.until_ms.load(Ordering::Relaxed) == 0 || began_ms > self.until_ms.load(Ordering::Relaxed))

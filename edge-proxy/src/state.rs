@@ -1,9 +1,8 @@
-//! The accepted state: what the control plane sent and this edge took, in full.
+//! The accepted state: every resource that the control plane sent and this edge accepted.
 //!
-//! Owns judgement over each resource of a response: the good ones are taken, of a bad one the last good stays; what
-//! happens to one class is no reason to keep another's news from it. Refuses an endpoint outside its class's permitted
-//! countries; where a narrower law comes before the endpoints that follow it, those that
-//! are no longer permitted leave the table at once, without waiting for a new assignment.
+//! Each resource of a response is validated separately, so a bad one keeps its last good version without blocking
+//! updates to other classes. An endpoint outside its class's permitted countries is rejected. If a narrower permitted
+//! set arrives before the matching assignment, the endpoints it forbids are removed from the table immediately.
 
 use crate::balance::Cluster;
 use crate::lkg::{Saved, SavedResource};
@@ -16,7 +15,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tidegate_xds::TypeUrl;
 
-/// A resource as it came.
+/// A resource as received.
 #[derive(Debug, Clone)]
 pub(crate) struct Incoming {
     pub(crate) name: String,
@@ -30,7 +29,7 @@ struct Held {
     value: Bytes,
 }
 
-/// All that was accepted.
+/// All accepted resources.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
     held: BTreeMap<TypeUrl, BTreeMap<String, Held>>,
@@ -41,7 +40,7 @@ pub(crate) struct State {
     routes: BTreeMap<String, Arc<RouteTable>>,
 }
 
-/// What a response would change: what of it was read and found good, and why the rest was not.
+/// The result of validating a response: the next state, and why any resources were rejected.
 #[derive(Debug)]
 pub(crate) struct Change {
     type_url: TypeUrl,
@@ -52,7 +51,7 @@ pub(crate) struct Change {
 }
 
 impl State {
-    /// Judges a response. The state is as before until [`State::commit`].
+    /// Validates a response. The state does not change until [`State::commit`].
     pub(crate) fn judge(&self, type_url: TypeUrl, added: &[Incoming], removed: &[String]) -> Change {
         let mut next = self.clone();
         let (mut names, mut refused) = (BTreeSet::new(), BTreeMap::new());
@@ -66,7 +65,7 @@ impl State {
             names.insert(of.name.clone());
         }
         for name in removed {
-            // What a cluster or a listener still points to is kept: gone endpoints or routes are no news to act upon.
+            // Ignore the removal of an assignment or route configuration that a cluster or listener still references.
             let gone = match type_url {
                 TypeUrl::Cds => next.clusters.remove(name).is_some() || next.tcp_clusters.remove(name).is_some(),
                 TypeUrl::Lds => next.listeners.remove(name).is_some(),
@@ -109,7 +108,7 @@ impl State {
         Ok(())
     }
 
-    /// A listener keeps its protocol, and a server that lags cannot lead writers back to an old primary.
+    /// A listener cannot change protocol, and a lagging server cannot route writers back to an old primary.
     fn may_replace(&self, new: &ListenerSpec) -> Result<(), Refused> {
         let name = &new.name;
         let Some(old) = self.listeners.get(name) else { return Ok(()) };
@@ -119,7 +118,7 @@ impl State {
         match (new.epoch().unwrap_or(0), old.epoch()) {
             (offered, Some(held)) if offered < held => model::refused(format!(
                 "listener `{name}`: epoch {offered} is older than {held}, which this edge holds (if the database was \
-                 founded anew, restart the edge)"
+                 recreated, restart the edge)"
             )),
             _ => Ok(()),
         }
@@ -133,7 +132,7 @@ impl State {
         })
     }
 
-    /// Every endpoint of an assignment stands where each class that uses it permits.
+    /// Checks that every endpoint of an assignment is in a country permitted by each class that uses it.
     fn within_the_law(&self, name: &str, assignment: &Assignment) -> Result<(), Refused> {
         for spec in self.clusters.values().filter(|c| c.assignment == name) {
             let Some(place) = assignment.localities.iter().find(|l| !spec.permits(&l.jurisdiction)) else { continue };
@@ -142,7 +141,7 @@ impl State {
             let first = place.endpoints.first().map_or_else(String::new, ToString::to_string);
             let (region, class) = (&place.region, &spec.class);
             return Err(Refused(format!(
-                "assignment `{name}`: endpoint {first} of {region} stands in {stands}; class `{class}` is permitted in \
+                "assignment `{name}`: endpoint {first} of {region} is in {stands}; class `{class}` is permitted in \
                  {permitted} only"
             )));
         }
@@ -172,7 +171,8 @@ impl State {
         let routed = |name: &str| self.clusters.get(name).is_some_and(|c| self.assignments.contains_key(&c.assignment));
         self.listeners.get(listener).is_some_and(|listener| match &listener.serves {
             Serves::Http(routes) => self.routes.get(routes).is_some_and(|r| r.clusters().all(routed)),
-            // Without its cluster it closes what comes; a database holds up neither readiness nor the state on disk.
+            // Without its cluster it closes incoming connections. A database never delays readiness or saving the
+            // state.
             Serves::Tcp { .. } => true,
         })
     }
@@ -198,7 +198,7 @@ impl State {
             value: held.value.clone(),
         };
         let all = self.held.iter().flat_map(|(t, held)| held.iter().map(|(n, h)| resource(*t, n, h)));
-        // The primary may be another one by the next start: a writer route comes from a server alone.
+        // Writer routes are never saved, because the primary may have changed by the next start.
         let leads_writers = |r: &SavedResource| {
             r.type_url == TypeUrl::Lds.as_str() && self.listeners.get(&r.name).is_some_and(|l| l.epoch().is_some())
         };
@@ -211,10 +211,11 @@ impl State {
         }
     }
 
-    /// Reads a saved state by the same rules as one that a server sends, but all of it or none: a part was never good.
+    /// Validates a saved state by the same rules as a server's response, but all or nothing: a partial state was never
+    /// known to be good.
     pub(crate) fn restore(saved: &Saved) -> Result<Change, Refused> {
         let mut change = State::default().judge(TypeUrl::Cds, &[], &[]);
-        // Clusters and listeners first: what they want decides what is kept of the rest.
+        // Clusters and listeners first, because they determine which other resources are kept.
         for type_url in [TypeUrl::Cds, TypeUrl::Lds, TypeUrl::Eds, TypeUrl::Rds] {
             let of = saved.resources.iter().filter(|r| r.type_url == type_url.as_str());
             let incoming: Vec<Incoming> = of
@@ -231,7 +232,7 @@ impl State {
         Ok(change)
     }
 
-    /// Takes a change into use.
+    /// Applies a change.
     pub(crate) fn commit(&mut self, change: Change, shared: &Shared) {
         let table = shared.table.load_full();
         *self = change.next;
@@ -266,9 +267,9 @@ impl State {
         }
     }
 
-    /// Takes a whole restored state into use.
+    /// Applies a complete restored state.
     pub(crate) fn commit_all(&mut self, mut change: Change, shared: &Shared) {
-        // Nothing is in the table yet: any type but EDS makes all of it.
+        // The table is empty, and any type except EDS rebuilds all of it.
         change.type_url = TypeUrl::Cds;
         self.commit(change, shared);
     }

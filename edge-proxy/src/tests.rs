@@ -1,4 +1,4 @@
-//! The table as a whole: what is sent, against where requests would go.
+//! Tests the routing table as a whole: given resources, where requests go.
 
 #[expect(dead_code, reason = "TCP routes are tested on loopback")]
 #[path = "../tests/loopback/resources.rs"]
@@ -96,7 +96,7 @@ fn an_inverted_match_needs_the_header_unless_missing_counts_as_empty() {
     }
 }
 
-/// Host, path, headers, and what comes of it.
+/// Host, path, headers and expected result.
 type Row = (&'static str, &'static str, &'static [(&'static str, &'static str)], &'static str);
 
 #[test]
@@ -151,7 +151,7 @@ fn what_is_not_understood_is_refused_in_words() {
     let mut two = of::assignment(EU, &[of::at("aws/eu-central-1", "DE", 1, &[address(1)])], 0);
     two.endpoints[0].metadata = of::assignment(EU, &[of::at("x/y", "BE", 1, &[])], 0).endpoints[0].metadata.clone();
     let refused = model::assignment(EU, &two.encode_to_vec()).map(drop);
-    assert!(words(refused).contains("says it stands in DE, its place aws/eu-central-1 in BE"));
+    assert!(words(refused).contains("is marked as in DE, but its locality aws/eu-central-1 is in BE"));
     assert!(words(model::listener("public", b"\xff").map(drop)).contains("not a Listener"));
 }
 
@@ -167,7 +167,7 @@ fn a_place_that_is_out_gives_its_share_to_the_others_and_the_ring_only_takes_wha
     let got = count(&cluster, 1_000);
     assert!((595..=605).contains(&got["aws/eu-central-1"]), "{got:?}");
     assert!(!got.contains_key("gcp/europe-west4"));
-    // One host of six: nobody's share moves, by the factor of 140.
+    // One host of six is ejected: the overprovisioning factor of 140 absorbs it.
     take_out(&cluster, |port| port == 20);
     let got = count(&cluster, 1_000);
     assert!((590..=645).contains(&got["aws/eu-central-1"]), "{got:?}");
@@ -177,14 +177,14 @@ fn a_place_that_is_out_gives_its_share_to_the_others_and_the_ring_only_takes_wha
     let got = count(&cluster, 1_000);
     assert!(!got.contains_key("aws/eu-central-1"), "{got:?}");
     assert!((455..=475).contains(&got["azure/westeurope"]), "{got:?}");
-    // Priority 0 gone: the ring.
+    // All of priority 0 is ejected: the spill ring takes over.
     take_out(&cluster, |port| port < 30);
     assert_eq!(count(&cluster, 100), BTreeMap::from([("gcp/europe-west4".to_owned(), 100)]));
-    // Everything: everything in priority 0, as it was weighted.
+    // Everything is ejected: fail open to priority 0 with its original weights.
     take_out(&cluster, |_| true);
     let got = count(&cluster, 1_000);
     assert!((595..=605).contains(&got["aws/eu-central-1"]), "{got:?}");
-    // And back.
+    // The ejections expire.
     cluster.tick(60_000);
     assert!(cluster.refresh_if_stale() && !cluster.refresh_if_stale());
     assert_eq!(cluster.places.iter().flat_map(|p| &p.hosts).filter(|h| h.is_out()).count(), 0);
@@ -199,7 +199,7 @@ fn an_empty_permitted_set_is_no_choice_at_all() {
     assert_eq!(
         nowhere.pick(&Tried::default(), 0).unwrap_err(),
         NoPick::Empty,
-        "who does not say where it is, is nowhere"
+        "an endpoint without a jurisdiction is not permitted"
     );
 }
 
@@ -225,12 +225,12 @@ fn what_drains_is_counted_and_not_even_the_last_resort() {
         assert_eq!(
             cluster.pick(&tried, 0).map(|(_, host)| host.address.port()),
             Ok(1),
-            "fail-open stays with what carries"
+            "fail-open never picks a draining endpoint"
         );
     }
     let alone = build(&["NL"], &all[1..]);
     assert_eq!(alone.pick(&Tried::default(), 0).map(drop), Err(NoPick::Empty));
-    // Another health is still refused: half obeyed, it would mislead.
+    // Other health statuses are still rejected, since partial support would mislead.
     mixed.endpoints[0].lb_endpoints[0].health_status = 2;
     assert!(model::assignment(EU, &mixed.encode_to_vec()).unwrap_err().to_string().contains("has a health status"));
 }
@@ -279,7 +279,7 @@ fn places() -> impl Strategy<Value = Vec<of::At>> {
     })
 }
 
-/// Drives a cluster through ejections and retries; the endpoints that were ever picked.
+/// Runs a cluster through ejections and retries, and returns every endpoint that was picked.
 fn ever_picked(cluster: &Cluster, outs: &[bool]) -> BTreeSet<u16> {
     let mut picked = BTreeSet::new();
     for round in 0..4 {
@@ -315,7 +315,7 @@ proptest! {
     }
 }
 
-/// The same drive without the law reaches forbidden places: the property above can fail.
+/// Control: without residency rules the same run reaches forbidden locations, so the property above can fail.
 #[test]
 fn without_the_law_the_same_drive_leaves_the_permitted_countries() {
     let places = [
@@ -413,7 +413,7 @@ fn a_reweight_swaps_one_cluster_and_keeps_what_is_known_of_its_hosts() {
     let now = table.clusters[EU].load_full();
     assert!(!Arc::ptr_eq(&eu, &now));
     let known = &now.places[0].hosts[0];
-    assert!(known.is_out() && known.in_flight() == 1, "who was out stays out");
+    assert!(known.is_out() && known.in_flight() == 1, "an ejected host stays ejected");
     assert_eq!(now.pick(&Tried::default(), 0).unwrap().1.address, address(2));
 }
 
@@ -427,7 +427,7 @@ fn of_a_bad_resource_the_last_good_stays_and_the_good_ones_are_taken() {
     let bad = of::assignment(US, &[of::at("aws/d", "DE", 1, &[address(4)])], 0);
     let newer = |name, message| Incoming { version: "2".into(), ..incoming(name, message) };
     let error = take(&mut state, &shared, TypeUrl::Eds, &[newer(US, &bad), newer(EU, &good)]).unwrap_err();
-    assert!(error.to_string().contains("stands in DE; class `payroll/us` is permitted in US only"), "{error}");
+    assert!(error.to_string().contains("is in DE; class `payroll/us` is permitted in US only"), "{error}");
     assert!(Arc::ptr_eq(&us, &table.clusters[US].load_full()));
     assert_eq!(table.clusters[EU].load().pick(&Tried::default(), 0).unwrap().1.address, address(3));
     let versions = |of: &BTreeMap<TypeUrl, BTreeMap<String, String>>| {
@@ -462,11 +462,11 @@ fn a_saved_state_restores_to_the_same_table_and_the_same_versions() {
     let mut partial = saved.clone();
     partial.resources.retain(|r| r.type_url != TypeUrl::Rds.as_str());
     assert_eq!(State::restore(&partial).unwrap_err().to_string(), "the saved state is not whole");
-    // A file that was tampered with and hashed anew does not get around the law.
+    // A tampered file with a recomputed hash cannot bypass residency.
     let mut tampered = saved;
     let bad = of::assignment(EU, &[of::at("gcp/x", "BE", 1, &[address(4)])], 0).encode_to_vec();
     for resource in tampered.resources.iter_mut().filter(|r| r.type_url == TypeUrl::Eds.as_str() && r.name == EU) {
         resource.value = bad.clone().into();
     }
-    assert!(State::restore(&tampered).unwrap_err().to_string().contains("stands in BE"));
+    assert!(State::restore(&tampered).unwrap_err().to_string().contains("is in BE"));
 }

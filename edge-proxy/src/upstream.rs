@@ -1,9 +1,8 @@
-//! Connections to backends, and the clocks of a try.
+//! Backend connections and per-attempt timers: connect, response header and whole-request timeouts.
 //!
-//! Owns the connect time-out, the time until the head of an answer and the time of the whole request. Pingora knows only
-//! a time per read, which would also cut a stream that is silent for a while; so a connection keeps a second handle of
-//! its socket, by which a clock can end it. The clock and the answer settle by one compare-and-set who was first, so a
-//! clock never ends a connection that has gone back to the pool.
+//! Pingora has only a per-read timeout, which would also cut a stream that is briefly idle. So each connection keeps a
+//! duplicate socket handle that a timer can shut down. The timer and the response race on one compare-and-set, so a
+//! timer never closes a connection that has returned to the pool.
 
 use async_trait::async_trait;
 use nix::sys::socket::{setsockopt, sockopt};
@@ -23,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Opens connections within a time.
+/// Opens connections with a timeout.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     pub(crate) timeout: Duration,
@@ -60,15 +59,15 @@ impl L4Connect for Dialer {
     }
 }
 
-/// Ends a connection when its other side has taken nothing for `time` of what is sent to it. The kernel does that, whoever
-/// waits: Pingora goes on reading after a write that timed out, and no clock of the answer runs before all is sent.
+/// Sets `TCP_USER_TIMEOUT`, so the OS closes the connection if the peer accepts no data for `time`. This is needed
+/// because Pingora keeps reading after a write times out, and no response timer runs until the request is fully sent.
 pub(crate) fn bound_writes(connection: &ProxyDigest, time: Duration) -> std::io::Result<()> {
     let Some(handle) = second_handle(connection) else { return Ok(()) };
     let millis = u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
     Ok(setsockopt(&handle.0, sockopt::TcpUserTimeout, &millis)?)
 }
 
-/// Whether that is how a connection ended.
+/// Whether the connection was closed by that timeout.
 pub(crate) fn timed_out(error: &Error) -> bool {
     let cause = error.cause.as_ref().and_then(|c| c.downcast_ref::<std::io::Error>());
     cause.is_some_and(|e| e.kind() == ErrorKind::TimedOut)
@@ -84,16 +83,16 @@ const DONE: u8 = 2;
 const HEAD_LATE: u8 = 3;
 const REQUEST_LATE: u8 = 4;
 
-/// Which clock ran out.
+/// Which timer expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Late {
-    /// No head of an answer in time for one try.
+    /// The per-try timeout for the response headers.
     Head,
     /// The whole request took too long.
     Request,
 }
 
-/// The clocks of one try. Stops them when dropped.
+/// The timers of one attempt. Dropping this stops them.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
     state: Arc<AtomicU8>,
@@ -101,7 +100,7 @@ pub(crate) struct Clocks {
 }
 
 impl Clocks {
-    /// Starts the clocks on a connection. Without any time, nothing is started.
+    /// Starts the timers on a connection. Does nothing if there is no deadline.
     pub(crate) fn start(
         &mut self,
         connection: Option<&Arc<ProxyDigest>>,
@@ -115,7 +114,7 @@ impl Clocks {
             let end = |from: u8, to: u8| {
                 let first = state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok();
                 if let (true, Some(handle)) = (first, second_handle(&connection)) {
-                    // A connection that is gone already needs no end.
+                    // Fails only if the connection is already closed.
                     let _ = handle.0.shutdown(Shutdown::Both);
                 }
                 first
@@ -133,18 +132,18 @@ impl Clocks {
         self.task = Some(tokio::spawn(run));
     }
 
-    /// Whether they were started.
+    /// Whether the timers were started.
     pub(crate) fn is_started(&self) -> bool {
         self.task.is_some()
     }
 
-    /// The head of the answer came. False: too late, the connection has been ended.
+    /// Records that the response headers arrived. Returns false if a timer has already closed the connection.
     pub(crate) fn head_came(&self) -> bool {
         self.state.compare_exchange(WAITING, ANSWERING, Ordering::AcqRel, Ordering::Acquire).is_ok()
             || self.state.load(Ordering::Acquire) < HEAD_LATE
     }
 
-    /// The answer is whole, or its time no longer matters.
+    /// Records that the response is complete, or no longer subject to the timeout.
     pub(crate) fn done(&self) {
         let _ = self.state.compare_exchange(ANSWERING, DONE, Ordering::AcqRel, Ordering::Acquire);
     }

@@ -1,4 +1,4 @@
-//! A file of configuration. The check is the one that the room's own tests run over the corpus.
+//! Fuzzes configuration files, with the same check that the crate's tests run over the corpus.
 #![no_main]
 
 #[path = "../../config/tests/corpus/mod.rs"]

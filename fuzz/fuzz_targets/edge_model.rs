@@ -1,4 +1,4 @@
-//! What the control plane sends an edge, and the last known good state on disk.
+//! Fuzzes the control plane's messages to an edge, and the last known good state on disk.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

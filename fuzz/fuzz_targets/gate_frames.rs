@@ -1,4 +1,4 @@
-//! What PostgreSQL sends through its gate.
+//! Fuzzes the messages that PostgreSQL sends through its gate.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

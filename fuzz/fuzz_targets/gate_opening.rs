@@ -1,4 +1,4 @@
-//! What a client sends first to the gate of a database.
+//! Fuzzes a client's first bytes to a database gate.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,4 +1,4 @@
-//! Contents of datagrams and members, in their byte forms.
+//! Fuzzes the encoding of datagram contents and members.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

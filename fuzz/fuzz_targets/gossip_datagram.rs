@@ -1,4 +1,4 @@
-//! A datagram as it comes from the network, and the same bytes as the content of a sealed one.
+//! Fuzzes a raw datagram, and the same bytes as the content of a sealed one.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,4 +1,4 @@
-//! A join token, a request to be let in, an answer to one.
+//! Fuzzes join tokens, requests and replies.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,4 +1,4 @@
-//! Every decoder of records. The check is the one that the room's own tests run over the corpus.
+//! Fuzzes every record decoder, with the same check that the crate's tests run over the corpus.
 #![no_main]
 
 #[path = "../../crates/store/tests/store/record/corpus/mod.rs"]

@@ -1,4 +1,4 @@
-//! What another server says of its edges.
+//! Fuzzes another server's updates about its edges.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,4 +1,4 @@
-//! A list of targets: from the wire, as it is kept, as JSON.
+//! Fuzzes target lists in wire, cache and JSON form.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

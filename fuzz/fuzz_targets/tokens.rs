@@ -1,4 +1,4 @@
-//! The tokens' file. The check is the one that the room's own tests run over the corpus.
+//! Fuzzes the token file, with the same check that the crate's tests run over the corpus.
 #![no_main]
 
 #[path = "../../crates/api/tests/corpus/mod.rs"]

@@ -1,4 +1,4 @@
-//! What an edge says to the control plane: gRPC framing, requests, and the machine that answers them.
+//! Fuzzes an edge's input to the control plane: gRPC framing, requests, and the state machine that answers them.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -26,13 +26,13 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-/// Probes a fleet's endpoints from one place and tells the others by gossip.
+/// Probes a fleet's endpoints from one location and reports the results over gossip.
 #[derive(Debug, Parser)]
 #[command(version, subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
 struct Cli {
     #[command(flatten)]
     run: Option<Run>,
-    // Not among those of `run`: with flags from elsewhere in it, clap never finds it given.
+    // Not part of `run`: clap never treats an optional group as present if it flattens another.
     #[command(flatten)]
     tls: Access,
     #[command(subcommand)]
@@ -41,43 +41,44 @@ struct Cli {
 
 #[derive(Debug, Args)]
 struct Run {
-    /// Name of this vantage, as the fleet's configuration has it.
+    /// Name of this vantage in the fleet configuration.
     #[arg(long, value_parser = name)]
     name: Name,
-    /// Address of the gossip: UDP, and TCP by which others check that this machine is there.
+    /// Gossip address to listen on: UDP, plus TCP for reachability checks.
     #[arg(long)]
     gossip: SocketAddr,
-    /// Where others reach it, when that is another address.
+    /// Gossip address that peers use, if different from --gossip.
     #[arg(long)]
     advertise: Option<SocketAddr>,
-    /// Gossip address of another member; repeat it. Members named by the target list are added.
+    /// Gossip address of another member (repeatable). Members in the target list are added automatically.
     #[arg(long)]
     seed: Vec<SocketAddr>,
-    /// Keys of the gossip, one per line; only the owner may read the file. It is read again when it changes. The last one said counts.
+    /// Gossip keyring file, one key per line, readable only by its owner. Reloaded when it changes. If repeated, the
+    /// last one wins.
     #[arg(long, overrides_with = "keyring")]
     keyring: PathBuf,
-    /// A join token (mode 0600): without a keyring file the keyring is asked for, once, from a --server.
+    /// File with a join token (mode 0600). If the keyring file is missing, it is fetched once from a --server.
     #[arg(long, value_name = "FILE", requires = "server")]
     join_token: Option<PathBuf>,
-    /// Server that hands out targets (https://host:port, or http:// for plain text); repeat it. They are tried in turn.
+    /// Server to get targets from: https://host:port, or http:// for plaintext (repeatable, tried in order).
     #[arg(long)]
     server: Vec<String>,
-    /// Speak plain text to servers on other machines.
+    /// Allow plaintext connections to servers on other hosts.
     #[arg(long)]
     insecure_plaintext: bool,
-    /// Folder for the last list and the start count.
+    /// Directory for the cached target list and the incarnation number.
     #[arg(long)]
     state_dir: Option<PathBuf>,
-    /// Fixed list (JSON, or a kept copy) instead of a server's.
+    /// Use a fixed target list (JSON or a cached copy) instead of a server's.
     #[arg(long, conflicts_with = "server")]
     targets: Option<PathBuf>,
     /// Address of /metrics and /healthz.
     #[arg(long)]
     metrics: Option<SocketAddr>,
-    /// Least time a target is given beyond three of its own round trips, in milliseconds.
+    /// Margin added to three times a target's baseline latency to get its timeout, in milliseconds.
     #[arg(long, default_value_t = 250)]
     timeout_margin_ms: u64,
-    /// Form of the log.
+    /// Log format.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
 }
@@ -107,11 +108,11 @@ fn name(text: &str) -> Result<Name, String> {
     Name::new(text).map_err(|error| error.to_string())
 }
 
-/// Reads the flags and runs to the end; the exit code is 0 after SIGTERM or SIGINT, 1 after an error.
+/// Parses the flags and runs the prober. Exits with 0 after SIGTERM or SIGINT, and 1 on error.
 #[must_use]
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
-    // One thread: probing is waiting, and a second thread would cost more than it helps.
+    // Probing is mostly waiting, so a second thread would cost more than it gains.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
         runtime.block_on(async {
@@ -132,7 +133,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// The number of this start. Without a state directory the clock alone tells it.
+/// The incarnation number of this start. Without a state directory it comes from the clock alone.
 fn incarnation(state_dir: Option<&Path>) -> anyhow::Result<u64> {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
     let mut start = u64::try_from(wall).unwrap_or(u64::MAX);
@@ -169,14 +170,14 @@ async fn start_gossip(run: &Run, clock: Clock) -> anyhow::Result<(Handle, mpsc::
 
 type Lists = watch::Sender<Option<Arc<List>>>;
 
-/// The list to start with, and the feed that renews it.
+/// The initial target list and the servers that update it.
 fn lists(run: &Run, identity: Option<&Arc<Identity>>) -> anyhow::Result<(Lists, Vec<Server>)> {
     let server = |text: &String| Server::new(text, identity, run.insecure_plaintext);
     let servers = run.server.iter().map(server).collect::<Result<Vec<_>, _>>()?;
     let first = match (&run.targets, &run.state_dir) {
         (Some(file), _) => Some(targets::read(file)?),
         (None, Some(folder)) => targets::recall(folder).unwrap_or_else(|error| {
-            tracing::error!(%error, "the kept list is not used");
+            tracing::error!(%error, "ignoring the cached target list");
             None
         }),
         (None, None) => None,
@@ -193,7 +194,7 @@ async fn serve(run: Run, tls: Access) -> anyhow::Result<()> {
         std::fs::create_dir_all(folder).with_context(|| format!("--state-dir {}", folder.display()))?;
     }
     let mut shutdown = std::pin::pin!(shutdown_signal()?);
-    // A vantage probes and gossips on whatever lies in its files.
+    // Keep probing and gossiping even if the certificate files are not valid yet.
     let identity = Identity::open_or_wait(&tls, Part::Prober, Some(run.name.as_str()))?;
     let (list_out, servers) = lists(&run, identity.as_ref())?;
     if let Some(token) = &run.join_token {
@@ -231,9 +232,9 @@ async fn serve(run: Run, tls: Access) -> anyhow::Result<()> {
         tokio::select! {
             () = &mut shutdown => break Ok(()),
             Some(output) = outputs.recv() => tell(&output),
-            _ = gossip.join_next() => break Err(anyhow::anyhow!("the gossip ended by itself")),
+            _ = gossip.join_next() => break Err(anyhow::anyhow!("the gossip task exited unexpectedly")),
             Some(ended) = services.join_next() => {
-                break ended.map_err(anyhow::Error::from).flatten().and_then(|()| bail!("a part ended by itself"));
+                break ended.map_err(anyhow::Error::from).flatten().and_then(|()| bail!("a background task exited unexpectedly"));
             }
         }
     };
@@ -246,7 +247,7 @@ async fn serve(run: Run, tls: Access) -> anyhow::Result<()> {
     ended
 }
 
-/// Greets every server, and takes the lists that they hand out.
+/// Starts the handshake with every server and follows the target feed.
 fn follow_servers(run: Run, servers: Vec<Server>, lists: Lists, services: &mut JoinSet<anyhow::Result<()>>) {
     for server in &servers {
         let greeting = greet(run.name.clone(), server.clone());
@@ -264,7 +265,7 @@ fn follow_servers(run: Run, servers: Vec<Server>, lists: Lists, services: &mut J
     }
 }
 
-/// Members named by the list are seeds beside those of the flags.
+/// Adds the target list's peers to the seeds from the flags.
 async fn follow_peers(
     flags: Vec<SocketAddr>,
     mut lists: watch::Receiver<Option<Arc<List>>>,
@@ -302,7 +303,7 @@ mod tests {
         assert!(tls.run.is_some() && tls.tls.is_given());
     }
 
-    /// The shipped unit names one in /etc, where the prober may not write what it gets for a join token.
+    /// The shipped systemd unit names a keyring in /etc, where a joining prober cannot write.
     #[test]
     fn a_keyring_said_later_counts() {
         let kept = "/var/lib/tidegate-prober/gossip.key";

@@ -1,4 +1,4 @@
-//! The fuzzers' corpus, run again.
+//! Replays the fuzz corpus.
 
 use crate::fuzzing;
 

@@ -1,7 +1,5 @@
-//! The probe loop: one task that drives [`Prober`] with a clock, sockets and a resolver.
-//!
-//! Owns the running probes and what is counted of them. Refuses to decide: what starts, what counts and what is
-//! told is the machine's.
+//! The probe loop: one task that runs [`Prober`] with a clock, sockets and a resolver, and records metrics. All
+//! decisions are made by the state machine.
 
 use crate::metrics::Metrics;
 use crate::own::Families;
@@ -18,12 +16,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// Ticks are gathered into steps of this length: fewer wake-ups, at most this much lateness.
+/// Ticks are batched into steps of this length, trading at most this much lateness for fewer wakeups.
 const STEP: Millis = Millis(4);
-/// A resolver that tries every one of its servers twice is done by then.
+/// Long enough for a resolver to try each of its servers twice.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where reports go and lateness is told.
+/// Callbacks for reports and start lateness.
 pub(crate) struct Outlets {
     pub(crate) report: Box<dyn FnMut(OwnReport) + Send>,
     /// Microseconds between the planned and the real start of every probe.
@@ -36,13 +34,13 @@ pub(crate) struct Engine {
     outlets: Outlets,
     tls: Connectors,
     prober: Prober,
-    /// By target index of the prober's list; none where the target's name fits no question.
+    /// Health check requests by target index. `None` if the target's name cannot be used in a request.
     asks: Vec<Option<Ask>>,
-    /// Likewise of the user paths, and none where there is no such path.
+    /// The same for user paths. Also `None` if the target has none.
     user_paths: Vec<Option<Ask>>,
-    /// When it last reported, and whether it doubted itself then.
+    /// Time of the last report, and whether it had self-doubt set.
     doubted: Option<(Mono, bool)>,
-    /// Everything under way, each to end in the one event that it owes. The machine bounds it.
+    /// Operations in flight, each producing one event. The state machine bounds their number.
     running: JoinSet<Event>,
 }
 
@@ -58,9 +56,9 @@ impl Engine {
         Arc::clone(&self.metrics)
     }
 
-    /// Probes whatever list stands, until it is dropped.
+    /// Probes the current list until dropped.
     pub(crate) async fn run(mut self, mut lists: watch::Receiver<Option<Arc<List>>>) {
-        // Before the first list nothing is due. The machine has not turned yet, so that it takes the wait for no pause.
+        // Wait for the first list before sending any event, so the wait is not mistaken for a pause.
         drop(lists.wait_for(Option::is_some).await);
         lists.mark_changed();
         loop {
@@ -138,7 +136,7 @@ impl Engine {
             }
             Effect::Skipped(asked, why) => self.metrics.of(asked).with_label_values(&[why.as_str()]).inc(),
             Effect::Paused => {
-                tracing::warn!("the probe loop stood still for over 500 ms; probes in flight do not count");
+                tracing::warn!("the probe loop stalled for over 500 ms; discarding probes in flight");
                 self.metrics.pauses.inc();
             }
         }

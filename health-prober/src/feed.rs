@@ -1,7 +1,6 @@
-//! Where the list comes from: a server's stream, tried in turn, and the copy kept on disk.
+//! The `ProberFeed` client: streams the target list from one server at a time and caches it on disk.
 //!
-//! Owns the client side of `ProberFeed`. Refuses plain text to a server that is not on this machine, unless
-//! told; a list that does not pass its checks is not used and not kept.
+//! Plaintext is only allowed on loopback unless explicitly enabled. An invalid list is neither used nor cached.
 
 use crate::targets;
 use backon::BackoffBuilder;
@@ -17,7 +16,7 @@ use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A server that went away without a word is noticed after two of these.
+/// Keep-alive interval and timeout. A silent server failure is noticed after twice this.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 pub(crate) struct Feed {
@@ -27,7 +26,7 @@ pub(crate) struct Feed {
     pub(crate) lists: watch::Sender<Option<Arc<List>>>,
 }
 
-/// A server, and what this prober shows it.
+/// A server's endpoint and this prober's client identity.
 #[derive(Debug, Clone)]
 pub(crate) struct Server {
     endpoint: Endpoint,
@@ -35,7 +34,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Takes a server's address; plain text is for loopback, or for those who ask for it.
+    /// Parses a server address. Plaintext requires loopback or `insecure`.
     pub(crate) fn new(address: &str, identity: Option<&Arc<Identity>>, insecure: bool) -> anyhow::Result<Self> {
         let uri = may_call(&format!("--server {address}"), address, identity.is_some(), insecure)?;
         let endpoint = Endpoint::from(uri)
@@ -50,7 +49,7 @@ impl Server {
         self.endpoint.uri()
     }
 
-    /// A new connection, by the certificates as they stand now.
+    /// Opens a new connection with the current certificates.
     pub(crate) async fn connect(&self) -> anyhow::Result<Channel> {
         let connected = tidegate_identity::connect(self.endpoint.clone(), self.identity.as_deref()).await;
         connected.map_err(anyhow::Error::msg)
@@ -58,7 +57,7 @@ impl Server {
 }
 
 impl Feed {
-    /// Follows the servers for ever: the first that answers, the next when it ends.
+    /// Follows the feed forever, moving to the next server when a stream ends.
     pub(crate) async fn run(self) {
         let backoff = || {
             let every = backon::ExponentialBuilder::default().with_jitter().without_max_times();
@@ -73,13 +72,13 @@ impl Feed {
                 delays = backoff();
             }
             let error = explained(&format!("{error:#}"));
-            tracing::warn!(server = %server.uri(), error, "target feed ended; the list in use stays");
+            tracing::warn!(server = %server.uri(), error, "target feed ended; keeping the current list");
             at += 1;
             tokio::time::sleep(delays.next().unwrap_or(CONNECT_TIMEOUT)).await;
         }
     }
 
-    /// Follows one server until it ends; whether it answered at all, and why it ended.
+    /// Follows one server's stream. Returns whether it opened and why it ended.
     async fn follow(&self, server: &Server) -> (bool, anyhow::Error) {
         let have = self.lists.borrow().as_ref().map(|list| list.revision.0.to_vec()).unwrap_or_default();
         let only = self.servers.len() == 1;
@@ -99,11 +98,11 @@ impl Feed {
                     Ok(list) => {
                         let kept = self.state_dir.as_ref().map(|folder| targets::keep(folder, &wire));
                         if let Some(Err(error)) = kept {
-                            tracing::error!(%error, "the list is used but could not be kept");
+                            tracing::error!(%error, "using the new target list, but could not cache it");
                         }
                         self.lists.send_replace(Some(Arc::new(list)));
                     }
-                    Err(error) => tracing::error!(%error, "a list was refused; the one in use stays"),
+                    Err(error) => tracing::error!(%error, "new target list rejected; keeping the current one"),
                 },
                 Ok(None) => return (true, anyhow::anyhow!("the server ended the stream")),
                 Err(status) => return (true, status.into()),

@@ -1,6 +1,6 @@
-//! Doors for fuzzers, and for the tests that run over the fuzzers' corpus. Behind the feature `fuzzing`: no program has it.
+//! Entry points for fuzzers and corpus tests. Only built with the `fuzzing` feature, which no program enables.
 //!
-//! Each takes any bytes, says whether they were taken, and fails by a panic alone.
+//! Each accepts arbitrary bytes, returns whether they were accepted, and panics on failure.
 
 use crate::probe::{Ask, status};
 use crate::targets::{checked, from_json, from_kept, to_keep};
@@ -10,8 +10,8 @@ use tidegate_detector::probe::Ended;
 use tidegate_domain::Check;
 use tidegate_proto::v1;
 
-/// A list by the first byte: 0 from the wire, 1 the kept form, 2 JSON. What is taken is within its bounds, can be asked, and
-/// what came by the wire is kept and recalled the same.
+/// Parses a target list. The first byte selects the form: 0 wire, 1 cache file, 2 JSON. An accepted list must be within
+/// bounds and produce valid requests, and a wire list must round-trip through the cache.
 pub fn target_list(data: &[u8]) -> bool {
     let Some((form, data)) = data.split_first() else { return false };
     let path = Path::new("targets.bin");
@@ -23,7 +23,7 @@ pub fn target_list(data: &[u8]) -> bool {
     };
     let Some(list) = list else { return false };
     if *form == 0 {
-        assert_eq!(from_kept(path, &to_keep(data)).ok().as_ref(), Some(&list), "kept and recalled");
+        assert_eq!(from_kept(path, &to_keep(data)).ok().as_ref(), Some(&list), "the list must round-trip through the cache");
     }
     assert!(list.targets.len() <= Check::TARGETS_MAX);
     for target in &list.targets {
@@ -31,7 +31,7 @@ pub fn target_list(data: &[u8]) -> bool {
         assert!((Check::INTERVAL_MIN..=Check::INTERVAL_MAX).contains(&target.check.interval));
         assert!((Check::TIMEOUT_MIN..=Check::TIMEOUT_MAX).contains(&target.check.timeout));
         assert!(target.check.unhealthy_after > 0 && target.check.healthy_after > 0);
-        // Nothing of a list may end the request line or a header, and begin another.
+        // No list may inject a line break into a request.
         let user_path = target.check.user_path.as_ref();
         let more = usize::from(user_path.is_some_and(|user| user.header.is_some()));
         let user_path = user_path.and_then(|user| Ask::of_user_path(user, &target.host, target.port));
@@ -49,7 +49,7 @@ pub fn target_list(data: &[u8]) -> bool {
     true
 }
 
-/// A backend's answer. However its bytes are cut, it is judged the same. Taken is a status.
+/// Parses a backend's response. The result must not depend on how the bytes are split. Returns true if it has a status.
 pub fn probe_status(data: &[u8]) -> bool {
     let judge = |size: usize| {
         let mut head = Vec::new();

@@ -1,4 +1,4 @@
-//! Tells a server what runs here and how far this machine's clock is from its own, so that somebody hears of a clock that is off.
+//! Reports this prober's version and clock offset to a server, so that clock skew is noticed.
 
 use crate::feed::Server;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,14 +11,14 @@ use tonic::transport::Channel;
 const EVERY: Duration = Duration::from_secs(30);
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Greets one server for as long as the program runs.
+/// Repeats the handshake with one server for as long as the program runs.
 pub(crate) async fn greet(vantage: Name, server: Server) {
     let mut client = None;
     loop {
         let told = timeout(ANSWER, measure_and_tell(&vantage, &server, &mut client)).await;
         if !matches!(told, Ok(Ok(()))) {
-            // Where the server is away the feed says so aloud; an older server knows no greeting.
-            tracing::debug!(server = %server.uri(), ?told, "a greeting was not taken");
+            // The feed already warns about unreachable servers, and older servers lack this RPC.
+            tracing::debug!(server = %server.uri(), ?told, "handshake failed");
             client = None;
         }
         sleep(EVERY).await;
@@ -44,8 +44,8 @@ async fn measure_and_tell(
     Ok(())
 }
 
-/// By how much the clock here, which showed `here` as the question left, is ahead of one that showed `there` about `half` a round
-/// trip later; and by how much that may be wrong.
+/// Returns the local clock's offset and its error bound. `here` is the local time when the request left, and `there` is
+/// the server's time about `half` a round trip later.
 fn ahead(here: i64, there: i64, half: i64) -> (Option<i64>, u64) {
     (Some(here.saturating_add(half).saturating_sub(there)), half.unsigned_abs() + 1)
 }

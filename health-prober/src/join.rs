@@ -1,7 +1,5 @@
-//! The first start of a prober that has a join token and no keyring yet: it asks a server for the keyring and keeps it.
-//!
-//! Owns the asking, server after server, and the file. What the token proves and how the keyring is sealed is
-//! `tidegate_detector::gossip::join`'s. Refuses to touch a keyring that is there.
+//! Fetches and stores the keyring on the first start of a prober that has a join token. An existing keyring is never
+//! modified. The cryptography is in `tidegate_detector::gossip::join`.
 
 use crate::feed::Server;
 use crate::targets;
@@ -15,11 +13,11 @@ use tidegate_domain::Name;
 use tidegate_proto::v1::prober_feed_client::ProberFeedClient;
 use tonic::{Code, Status};
 
-/// Longer than a server needs to answer.
+/// Timeout for a server's reply.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Writes `keyring` if it is not there, out of a server's answer to the token in `token_file`. Asks on while servers are
-/// silent; a refusal by all of them ends it.
+/// If `keyring` is missing, fetches it with the token in `token_file`. Retries while servers are unreachable, and fails
+/// once all of them refuse.
 pub(crate) async fn keyring(
     keyring: &Path,
     token_file: &Path,
@@ -28,10 +26,10 @@ pub(crate) async fn keyring(
 ) -> anyhow::Result<()> {
     let shown = keyring.display();
     if keyring.exists() {
-        tracing::info!(keyring = %shown, "the keyring is here already: the join token is not used");
+        tracing::info!(keyring = %shown, "keyring already exists; ignoring the join token");
         return Ok(());
     }
-    ensure!(!servers.is_empty(), "--join-token: name the server that gave the token with --server");
+    ensure!(!servers.is_empty(), "--join-token: pass --server with the server that issued the token");
     let joining = joining(token_file, vantage)?;
     let backoff = backon::ExponentialBuilder::default().with_jitter().without_max_times();
     let mut delays = backoff.with_min_delay(Duration::from_millis(200)).with_max_delay(Duration::from_secs(5)).build();
@@ -42,7 +40,7 @@ pub(crate) async fn keyring(
         }
     };
     targets::write_as(keyring, text.as_bytes(), 0o600).with_context(|| format!("{shown} cannot be written"))?;
-    tracing::info!(keyring = %shown, "let in: the keyring is written; the token is used up");
+    tracing::info!(keyring = %shown, "joined: keyring written and token consumed");
     Ok(())
 }
 
@@ -50,11 +48,11 @@ fn joining(file: &Path, vantage: &Name) -> anyhow::Result<Joining> {
     let shown = file.display();
     let token = tidegate_process::secret::read(file).map_err(|error| anyhow::anyhow!("--join-token {error}"))?;
     let mut nonce = [0; NONCE_BYTES];
-    SystemRandom::new().fill(&mut nonce).ok().context("the system gives no randomness")?;
+    SystemRandom::new().fill(&mut nonce).ok().context("the system's random source failed")?;
     Joining::new(&token, vantage, nonce).with_context(|| format!("--join-token {shown}"))
 }
 
-/// Asks each server once. None: one at least did not answer, and none let the prober in.
+/// Tries each server once. Returns `None` if none accepted and at least one did not answer.
 async fn round(joining: &Joining, servers: &[Server]) -> anyhow::Result<Option<String>> {
     let mut refusals = Vec::new();
     for server in servers {
@@ -66,7 +64,7 @@ async fn round(joining: &Joining, servers: &[Server]) -> anyhow::Result<Option<S
         match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer"))) {
             Ok(reply) => return Ok(Some(joining.open(reply.get_ref())?)),
             Err(status) => {
-                tracing::warn!(server = %server.uri(), refusal = status.message(), "not let in");
+                tracing::warn!(server = %server.uri(), refusal = status.message(), "join request failed");
                 if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented | Code::InvalidArgument) {
                     refusals.push(format!("{}: {}", server.uri(), status.message()));
                 }

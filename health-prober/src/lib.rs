@@ -1,8 +1,7 @@
-//! A vantage: probes the fleet's endpoints from one place and tells the others by gossip what it sees.
+//! The prober program: probes the fleet's endpoints from one location and reports the results over gossip.
 //!
-//! Owns the bytes of a probe, sockets, files and metrics. What a vantage decides (pace, streaks, doubt of itself)
-//! is `tidegate-prober`'s. Refuses verdicts, weights and plans: those are made elsewhere, from the reports of many
-//! vantages.
+//! This crate holds the protocols, sockets, files and metrics. Scheduling, streaks and the self-check are in
+//! `tidegate-prober`. Verdicts and plans are made by the servers from many vantages' reports.
 
 pub mod cli;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The program: everything is in the library half.
+//! Entry point. The implementation is in the library.
 
 fn main() -> std::process::ExitCode {
     health_prober::cli::main()

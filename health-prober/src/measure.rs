@@ -43,11 +43,11 @@ impl By {
     }
 }
 
-/// Serves `count` targets on loopback, prints their ports in one line, ends with its standard input.
+/// Serves `count` targets on loopback, prints their ports on one line, and exits when stdin closes.
 pub(crate) async fn serve(count: usize, by: By) -> anyhow::Result<()> {
     let mut serving = tokio::task::JoinSet::new();
     let mut ports = Vec::new();
-    // The server as a whole is serving for as long as the reporter lives.
+    // The server reports SERVING for as long as the reporter lives.
     let (_reporter, health) = health_reporter();
     for _ in 0..count {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -85,7 +85,7 @@ fn cpu() -> nix::Result<Duration> {
     Ok(time(usage.user_time()) + time(usage.system_time()))
 }
 
-/// Probes `count` targets every 500 ms for `seconds` and prints what it took.
+/// Probes `count` targets every 500 ms for `seconds`, then prints lateness and CPU use.
 pub(crate) async fn run(count: usize, seconds: u64, by: By) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("own path")?;
     let mut child = tokio::process::Command::new(program)

@@ -1,4 +1,4 @@
-//! What the prober counts, and the page that shows it.
+//! The prober's metrics and their HTTP endpoint.
 
 use anyhow::Context;
 use axum::Router;
@@ -49,13 +49,13 @@ impl Metrics {
     pub(crate) fn new() -> prometheus::Result<Self> {
         let registry = Registry::new();
         let buckets = vec![0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0];
-        let about = "Start of probes after their planned time.";
+        let about = "Delay between a probe's scheduled and actual start.";
         let lateness =
             Histogram::with_opts(HistogramOpts::new("tidegate_prober_start_lateness_seconds", about).buckets(buckets))?;
         registry.register(Box::new(lateness.clone()))?;
         let targets = IntGaugeVec::new(Opts::new("tidegate_prober_targets", "Targets by state."), &["state"])?;
         registry.register(Box::new(targets.clone()))?;
-        let doubted = "Time for which the vantage doubted what it sees.";
+        let doubted = "Time during which the vantage distrusted its own results.";
         let self_doubt_seconds = Counter::new("tidegate_prober_self_doubt_seconds_total", doubted)?;
         registry.register(Box::new(self_doubt_seconds.clone()))?;
         let user_path = "Probes of user paths by result.";
@@ -65,7 +65,7 @@ impl Metrics {
             user_path_probes: counters(r, "tidegate_prober_user_path_probes_total", user_path, "result")?,
             lateness,
             targets,
-            self_doubt: gauge(r, "tidegate_prober_self_doubt", "1 while the vantage doubts what it sees.")?,
+            self_doubt: gauge(r, "tidegate_prober_self_doubt", "1 while the vantage distrusts its own results.")?,
             self_doubt_seconds,
             pauses: counter(r, "tidegate_prober_pauses_total", "Pauses of the probe loop over 500 ms.")?,
             references: gauge(r, "tidegate_prober_references_reached", "References reached.")?,
@@ -73,7 +73,7 @@ impl Metrics {
         })
     }
 
-    /// Where probes of this kind are counted.
+    /// The counter for probes of this kind.
     pub(crate) fn of(&self, asked: Asked) -> &IntCounterVec {
         match asked {
             Asked::Health => &self.probes,
@@ -90,12 +90,12 @@ impl Metrics {
     }
 }
 
-/// The gossip counts for itself: its part of the page is made anew each time.
+/// Builds a registry from the gossip node's own counters, on each scrape.
 fn gossip_page(gossip: &Snapshot) -> prometheus::Result<Registry> {
     let registry = Registry::new_custom(Some("tidegate".to_owned()), None)?;
     let members = gauge(&registry, "gossip_members", "Other members, up or suspect.")?;
     members.set(i64::try_from(gossip.members.len()).unwrap_or(i64::MAX));
-    let doubt = gauge(&registry, "gossip_doubts_itself", "1 while the node holds its own suspicions back.")?;
+    let doubt = gauge(&registry, "gossip_doubts_itself", "1 while poor local health makes the node extend its suspicions.")?;
     doubt.set(i64::from(gossip.doubts_itself));
     for family in gossip.counters.families() {
         let made = IntCounterVec::new(Opts::new(family.name, family.help), family.label.as_slice())?;

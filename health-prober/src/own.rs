@@ -1,14 +1,12 @@
-//! What this machine itself lacks: a kind of address, files, ports, memory.
-//!
-//! Owns the question whether a connection failed for such a reason. Refuses to blame anybody: what could not be asked says
-//! nothing of who was to be asked.
+//! Recognises connection failures caused by this host: a missing address family, or exhausted file descriptors, ports
+//! or memory. Such failures say nothing about the target.
 
 use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
 use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr};
 
-/// Kinds of address that this machine speaks.
+/// The address families this host can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Families {
     v4: bool,
@@ -16,7 +14,7 @@ pub(crate) struct Families {
 }
 
 impl Families {
-    /// As the interfaces have them now. Where the system does not tell, all: then failures count as ever.
+    /// Reads the current interfaces. If that fails, assumes both families, so failures count normally.
     pub(crate) fn now() -> Self {
         let Ok(all) = getifaddrs() else { return Self { v4: true, v6: true } };
         let addresses = all.filter_map(|interface| interface.address);
@@ -27,7 +25,7 @@ impl Families {
         Self::of(ips)
     }
 
-    /// An address that leads nowhere but to the machine or its link speaks for nothing.
+    /// Loopback and link-local addresses do not count.
     fn of(ips: impl IntoIterator<Item = IpAddr>) -> Self {
         let mut out = Self { v4: false, v6: false };
         for ip in ips {
@@ -39,7 +37,7 @@ impl Families {
         out
     }
 
-    /// Whether somebody at `to` can be asked from here.
+    /// Whether this host can reach addresses of `to`'s family.
     pub(crate) fn speak_to(self, to: IpAddr) -> bool {
         to.is_loopback()
             || match to {
@@ -48,8 +46,8 @@ impl Families {
             }
     }
 
-    /// Of a name's addresses those that can be asked from here: a vantage without IPv6 would else find every second probe of
-    /// a name with both kinds failing. Where none is left, all. Where both kinds are, those of IPv4: edges are given no others.
+    /// Filters resolved addresses to usable families, since a vantage without IPv6 would otherwise fail every other
+    /// probe of a dual-stack name. Returns all if none is usable. Prefers IPv4, as edges do.
     pub(crate) fn pick(self, found: Vec<IpAddr>) -> Vec<IpAddr> {
         let mut picked: Vec<IpAddr> = found.iter().copied().filter(|to| self.speak_to(*to)).collect();
         if picked.iter().any(IpAddr::is_ipv4) {
@@ -59,15 +57,15 @@ impl Families {
     }
 }
 
-/// Whether a connection to `to` failed for what this machine lacks. No way to one network alone is no such thing: that
-/// is how a lost path looks from here.
+/// Whether a connection to `to` failed for a local reason. A missing route to one network is not local: that is how a
+/// lost path looks from here.
 pub(crate) fn is_own(error: &Error, to: IpAddr) -> bool {
     let spent = [Errno::EMFILE, Errno::ENFILE, Errno::ENOBUFS, Errno::ENOMEM, Errno::EAFNOSUPPORT];
     if error.raw_os_error().is_some_and(|code| spent.contains(&Errno::from_raw(code))) {
         return true;
     }
     match error.kind() {
-        // No source address, or no port of it, is left.
+        // No source address or port is available.
         ErrorKind::AddrNotAvailable => true,
         ErrorKind::NetworkUnreachable | ErrorKind::HostUnreachable => !Families::now().speak_to(to),
         _ => false,
@@ -100,7 +98,7 @@ mod tests {
         assert!(own(Errno::EMFILE) && own(Errno::EADDRNOTAVAIL) && own(Errno::EAFNOSUPPORT));
         assert!(!own(Errno::ECONNREFUSED) && !own(Errno::ETIMEDOUT) && !own(Errno::ECONNRESET));
         let lost = Error::from(Errno::ENETUNREACH);
-        assert_eq!(is_own(&lost, v4), !Families::now().v4, "a network without a way is a lost path");
+        assert_eq!(is_own(&lost, v4), !Families::now().v4, "an unreachable network is a lost path");
         assert!(!is_own(&lost, ips(&["127.0.0.1"])[0]));
     }
 }

@@ -1,8 +1,8 @@
-//! One probe: a fresh connection each time, so that a black hole is seen at once; the status line decides, or the
-//! word of a gRPC health service.
+//! Runs one probe on a fresh connection, so a black hole is noticed at once. The result comes from the HTTP status line
+//! or the gRPC health status.
 //!
-//! Owns the bytes on the wire. Refuses to follow redirects, to look at bodies, and to judge certificates: a probe
-//! sends no secret and asks only whether the endpoint answers.
+//! Probes do not follow redirects, inspect bodies or verify certificates: they send no secrets and only check that the
+//! endpoint answers.
 
 mod grpc;
 
@@ -26,13 +26,13 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 const USER_AGENT: &str = "tidegate-health-prober";
-/// The longest head of an answer that is read.
+/// Maximum size of a response head.
 const HEAD_MAX: usize = 8 * 1024;
-/// How much of an answer, and for how long, is taken after the result is known.
+/// Limits on draining the response after the result is known.
 const REST_MAX: u64 = 64 * 1024;
 const REST_WAIT: Duration = Duration::from_millis(50);
 
-/// What is asked, prepared once per target.
+/// A probe request, prepared once per target.
 #[derive(Debug, Clone)]
 pub(crate) enum Ask {
     Tcp,
@@ -41,7 +41,7 @@ pub(crate) enum Ask {
 }
 
 impl Ask {
-    /// None when the host of a check is no server name, or no authority.
+    /// Returns `None` if the check's host is not a valid server name or authority.
     pub(crate) fn new(kind: &CheckKind, host: &str, port: u16) -> Option<Self> {
         match kind {
             CheckKind::Tcp => Some(Self::Tcp),
@@ -56,7 +56,7 @@ impl Ask {
 }
 
 impl Ask {
-    /// What people do; none as in [`Ask::new`].
+    /// Builds a user-path request. Returns `None` as [`Ask::new`] does.
     pub(crate) fn of_user_path(user: &UserPath, host: &str, port: u16) -> Option<Self> {
         let UserPath { path, tls, host: named, header, interval: _, timeout: _ } = user;
         let header = header.as_ref().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -79,7 +79,7 @@ impl Ask {
     }
 }
 
-/// A name that was configured is sent as it stands; the target's own host gets its port, where that is not the usual one.
+/// A configured name is sent as is. The target's own host gets its port appended unless that is the default.
 fn authority(named: Option<&str>, host: &str, port: u16, tls: bool) -> String {
     let name = named.unwrap_or(host);
     let bracketed = if name.parse::<Ipv6Addr>().is_ok() { format!("[{name}]") } else { name.to_owned() };
@@ -87,7 +87,7 @@ fn authority(named: Option<&str>, host: &str, port: u16, tls: bool) -> String {
     if named.is_some() || port == usual { bracketed } else { format!("{bracketed}:{port}") }
 }
 
-/// The name to ask for in TLS, without a port; none where there is no TLS.
+/// The TLS server name, without a port. `None` without TLS.
 fn server_name(tls: bool, name: &str) -> Result<Option<ServerName<'static>>, InvalidDnsNameError> {
     if !tls {
         return Ok(None);
@@ -97,7 +97,7 @@ fn server_name(tls: bool, name: &str) -> Result<Option<ServerName<'static>>, Inv
     ServerName::try_from(bare.to_owned()).map(Some)
 }
 
-/// What is left of a probe when its result is known.
+/// Cleanup left to do once a probe's result is known.
 enum Rest {
     /// Bytes to be read.
     Answer(Box<dyn AsyncRead + Send + Unpin>),
@@ -105,24 +105,24 @@ enum Rest {
     Closing(JoinSet<()>),
 }
 
-/// What a probe came to, by the clock that it was given.
+/// A probe's result and timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Probed {
     pub(crate) ended: Ended,
-    /// When it had ended.
+    /// When the result was known.
     pub(crate) at: Mono,
-    /// When its connection was open, also where no answer came in time.
+    /// When the connection opened, even if the probe then timed out.
     pub(crate) opened: Option<Mono>,
 }
 
-/// Runs one probe of at most `limit`; none where this machine lacks what it takes to ask.
+/// Runs one probe with timeout `limit`. Returns `None` if a local error prevented it.
 pub(crate) async fn probe(ask: Ask, to: SocketAddr, tls: Connectors, limit: Duration, clock: Clock) -> Option<Probed> {
     let mut opened = None;
     let asked = async {
         let stream = match TcpStream::connect(to).await {
             Ok(stream) => stream,
             Err(error) if is_own(&error, to.ip()) => {
-                tracing::debug!(%error, %to, "no probe");
+                tracing::debug!(%error, %to, "probe not sent");
                 return None;
             }
             Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Some((Ended::Refused, None)),
@@ -133,8 +133,8 @@ pub(crate) async fn probe(ask: Ask, to: SocketAddr, tls: Connectors, limit: Dura
     };
     let (ended, rest) = timeout(limit, asked).await.unwrap_or(Some((Ended::Timeout, None)))?;
     let at = clock.now();
-    // Closing on unread bytes, or on an open stream, would reset the connection, and the endpoint would log it as
-    // an error. Past this bound it has to.
+    // Closing with unread bytes or an open stream resets the connection, which the endpoint would log as an error.
+    // Drain it first, within limits.
     match rest {
         Some(Rest::Answer(rest)) => {
             let mut rest = rest.take(REST_MAX);
@@ -157,7 +157,7 @@ async fn answer(ask: Ask, stream: TcpStream, tls: Connectors, limit: Duration) -
             Err(_) => (Ended::Tls, None),
         },
         Ask::Grpc { question, tls: name } => {
-            // HTTP/2 opens with several small writes: none may wait for the acknowledgement of the one before.
+            // HTTP/2 opens with several small writes, which Nagle's algorithm would delay.
             let _ = stream.set_nodelay(true);
             let Some(name) = name else { return grpc::check(stream, &question, limit).await };
             match tls.grpc.connect(name, stream).await {
@@ -190,8 +190,8 @@ where
     }
 }
 
-/// Reads the final status line as soon as it is whole; none: more bytes are needed. Interim answers (1xx) are
-/// taken off the front.
+/// Parses the final status line once it is complete, skipping interim (1xx) responses. Returns `None` if more bytes are
+/// needed.
 pub(crate) fn status(head: &mut Vec<u8>) -> Option<Ended> {
     loop {
         let line = head.windows(2).position(|pair| pair == b"\r\n")?;
@@ -217,7 +217,7 @@ fn code(line: &[u8]) -> Option<u16> {
     (digits && ends && code >= 100).then_some(code)
 }
 
-/// Connectors that take any certificate with a valid handshake signature.
+/// TLS connectors that accept any certificate with a valid handshake signature.
 #[derive(Clone)]
 pub(crate) struct Connectors {
     http: TlsConnector,
@@ -279,7 +279,7 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 
-    /// With a certificate for `name` that nobody vouches for.
+    /// A server configuration with a self-signed certificate for `name`.
     pub(super) fn server_config(name: &str) -> ServerConfig {
         let own = rcgen::generate_simple_self_signed(vec![name.to_owned()]).expect("a certificate");
         let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).expect("a key");
@@ -291,7 +291,7 @@ mod tests {
             .expect("a server")
     }
 
-    /// Answers one request with `status` behind a certificate that nobody vouches for; notes the server name asked for.
+    /// Answers one request with `status` behind a self-signed certificate, and records the SNI.
     async fn behind_tls(listener: TcpListener, status: &'static str, asked: Arc<Mutex<Option<String>>>) {
         let config = server_config("elsewhere.example");
         let (stream, _) = listener.accept().await.expect("a probe");
@@ -305,7 +305,7 @@ mod tests {
 
     fn https(host: Option<&str>) -> Ask {
         let kind = CheckKind::Http { path: "/healthz".to_owned(), tls: true, host: host.map(str::to_owned) };
-        Ask::new(&kind, "127.0.0.1", 443).expect("a question")
+        Ask::new(&kind, "127.0.0.1", 443).expect("a valid request")
     }
 
     async fn asked_of(serve: impl AsyncFnOnce(TcpListener) + Send + 'static, ask: Ask) -> Ended {

@@ -1,7 +1,5 @@
-//! The list of targets in a file and in the state folder.
-//!
-//! Owns the files' forms; the list's own checks are `tidegate_detector::probe::List`'s. Refuses a kept copy that does not
-//! match its hash.
+//! Reads target lists from files and caches them in the state directory. A cached copy that fails its checksum is
+//! rejected.
 
 use prost::Message;
 use ring::digest::{SHA256, digest};
@@ -12,12 +10,12 @@ use std::path::{Path, PathBuf};
 use tidegate_detector::probe::{List, ListError, peers_left_out};
 use tidegate_proto::v1;
 
-/// Why a file gave no list. The list in use stays in use.
+/// Failure to load a list from a file. The current list stays in use.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
     #[error(transparent)]
     List(#[from] ListError),
-    #[error("{0} does not match its hash: it was cut or changed")]
+    #[error("{0} does not match its hash: it is truncated or was modified")]
     Hash(PathBuf),
     #[error("{0}: {1}")]
     Io(PathBuf, std::io::Error),
@@ -25,20 +23,20 @@ pub(crate) enum FileError {
     Json(#[from] serde_json::Error),
     #[error("not a target list: {0}")]
     Proto(#[from] prost::DecodeError),
-    #[error("`revision` is not 64 hexadecimal digits; leave it out, and the file's own hash is taken")]
+    #[error("`revision` is not 64 hexadecimal digits; omit it to use the file's hash")]
     Revision,
 }
 
-/// Checks a list, and says which peers it has to leave out.
+/// Validates a list and logs the peers it skips.
 pub(crate) fn checked(wire: &v1::TargetList) -> Result<List, ListError> {
     let list = List::try_from(wire)?;
     for peer in peers_left_out(wire) {
-        tracing::warn!(%peer, "peer is no ip:port, left out");
+        tracing::warn!(%peer, "skipping peer that is not ip:port");
     }
     Ok(list)
 }
 
-/// The kept copy: SHA-256 of the rest, then the list as protobuf.
+/// Path of the cache file, which holds a SHA-256 followed by the list as protobuf.
 fn kept(folder: &Path) -> PathBuf {
     folder.join("targets.bin")
 }
@@ -47,15 +45,15 @@ fn io(path: &Path) -> impl Fn(std::io::Error) -> FileError + '_ {
     |error| FileError::Io(path.to_owned(), error)
 }
 
-/// Writes `bytes` so that the file holds either the old or the new content, whatever happens.
+/// Writes `bytes` atomically, so the file always holds either the old or the new content.
 pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     write_as(path, bytes, 0o666)
 }
 
-/// As [`write_atomically`], a file of this mode at any time.
+/// Like [`write_atomically`], but the file has `mode` from its creation.
 pub(crate) fn write_as(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result<()> {
     let draft = path.with_extension("new");
-    // One that was left there has whatever mode it has.
+    // A leftover temporary file could have any mode.
     match std::fs::remove_file(&draft) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
@@ -67,23 +65,23 @@ pub(crate) fn write_as(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result<
     std::fs::File::open(folder_of(path))?.sync_all()
 }
 
-/// Of a bare name it is the one in which the program runs.
+/// The directory containing `path`, or `.` for a bare name.
 pub(crate) fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Keeps a list for the next start.
+/// Caches a list for the next start.
 pub(crate) fn keep(folder: &Path, wire: &v1::TargetList) -> Result<(), FileError> {
     let path = kept(folder);
     write_atomically(&path, &to_keep(&wire.encode_to_vec())).map_err(io(&path))
 }
 
-/// The kept form of an encoded list.
+/// Prefixes an encoded list with its checksum.
 pub(crate) fn to_keep(body: &[u8]) -> Vec<u8> {
     [digest(&SHA256, body).as_ref(), body].concat()
 }
 
-/// The list that was kept; none if there is none.
+/// Loads the cached list, if there is one.
 pub(crate) fn recall(folder: &Path) -> Result<Option<List>, FileError> {
     let path = kept(folder);
     if !path.exists() {
@@ -100,7 +98,7 @@ pub(crate) fn from_kept(path: &Path, bytes: &[u8]) -> Result<List, FileError> {
     Ok(checked(&v1::TargetList::decode(body)?)?)
 }
 
-/// Reads a list from a file: JSON when it ends in `.json`, else the kept form.
+/// Reads a list from a file: JSON if the name ends in `.json`, otherwise the cache format.
 pub(crate) fn read(path: &Path) -> Result<List, FileError> {
     let bytes = std::fs::read(path).map_err(io(path))?;
     if path.extension().is_some_and(|end| end == "json") { from_json(&bytes) } else { from_kept(path, &bytes) }
@@ -116,7 +114,7 @@ fn unhex(text: &str) -> Option<Vec<u8>> {
 #[serde(deny_unknown_fields)]
 struct JsonList {
     format: u32,
-    /// 64 hexadecimal digits; left out: the hash of the file.
+    /// 64 hexadecimal digits. Defaults to the hash of the file.
     revision: Option<String>,
     targets: Vec<JsonTarget>,
     #[serde(default)]

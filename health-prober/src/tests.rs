@@ -1,4 +1,4 @@
-//! Kept lists, the feed, and probes on loopback.
+//! Cached lists, the target feed, and probes on loopback.
 
 use crate::engine::{Engine, Outlets};
 use crate::feed::{Feed, Server};
@@ -86,7 +86,7 @@ fn the_kept_list_comes_back_and_a_cut_one_does_not() {
     assert!(matches!(targets::read(&path), Err(FileError::Hash(_))));
 }
 
-/// As the servers send it, and as it is kept: `golden/target-list.txt`.
+/// The wire and cache formats must match `golden/target-list.txt`.
 #[test]
 fn target_lists_keep_their_bytes() {
     let target = |endpoint: &str, host: &str, port, kind, interval_ms, streaks: (u32, u32), assigned| v1::Target {
@@ -195,7 +195,7 @@ fn plain_text_is_for_loopback() {
     }
 }
 
-/// Answers every connection with what `answer` holds; nothing when it is empty (and the connection stays open).
+/// Answers every connection with `answer`. If it is empty, holds the connection open without answering.
 async fn backend(answer: watch::Receiver<&'static str>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -221,7 +221,7 @@ async fn until(
 ) -> OwnReport {
     let wait = async {
         loop {
-            let report = reports.recv().await.expect("the engine lives");
+            let report = reports.recv().await.expect("the engine is running");
             if holds(&report) {
                 return report;
             }
@@ -268,11 +268,11 @@ async fn refused_hung_and_erring_targets_fail_and_come_back() {
     until(&mut reports, "the reference", |r| r.own.references_reached == 1).await;
     first.send_replace("HTTP/1.1 503 x\r\n\r\n");
     second.send_replace("");
-    until(&mut reports, "erring and hung", |r| r.states == [Failing, Failing, Failing]).await;
+    until(&mut reports, "returning errors and hung", |r| r.states == [Failing, Failing, Failing]).await;
     first.send_replace(UP);
     second.send_replace(UP);
     until(&mut reports, "back", |r| r.states == [Ok, Ok, Failing]).await;
-    // A new list: what stands in both keeps its state, what is new is unseen.
+    // With a new list, unchanged targets keep their state and changed ones are unseen.
     let mut next = list.clone();
     next.revision = Revision([10; 32]);
     next.targets.swap(0, 2);
@@ -283,7 +283,7 @@ async fn refused_hung_and_erring_targets_fail_and_come_back() {
     running.abort();
 }
 
-/// A prober that waits for its first list sleeps, and that was no pause when the list comes.
+/// A prober sleeps until its first list, and does not count that as a pause.
 #[tokio::test]
 async fn without_a_list_the_loop_does_not_turn() {
     let (engine, mut reports) = engine();
@@ -296,7 +296,7 @@ async fn without_a_list_the_loop_does_not_turn() {
         running.as_mut().poll(context)
     });
     let waited = tokio::time::timeout(Duration::from_millis(PAUSE.0 + 100), counted).await;
-    // As it begins, and as the wait is over.
+    // Polled once at the start and once at the timeout.
     assert!(waited.is_err() && polled <= 2, "woken {polled} times");
     let list = List { revision: Revision([9; 32]), targets: vec![], references: vec![], peers: vec![] };
     lists.send_replace(Some(Arc::new(list)));
@@ -306,7 +306,7 @@ async fn without_a_list_the_loop_does_not_turn() {
     running.abort();
 }
 
-/// A service that answers its health path well whatever else it does, and `/pay` as `pay` says, to those who name their class.
+/// A service whose health path always succeeds, and whose `/pay` returns `pay` to requests with the class header.
 async fn shallow(pay: watch::Receiver<&'static str>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -356,13 +356,13 @@ async fn a_service_whose_health_path_alone_answers_is_told_by_its_user_path() {
     let running = tokio::spawn(engine.run(lists_in));
     until(&mut reports, "well", |r| r.states == [TargetState::Ok]).await;
     let erred = |counter: &prometheus::IntCounterVec| counter.with_label_values(&["status"]).get();
-    // Both questions were put as they were meant before anything broke.
+    // Both requests were well-formed before the failure is injected.
     let well = async {
         while metrics.user_path_probes.with_label_values(&["ok"]).get() < 3 {
             reports.recv().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), well).await.expect("the user path is asked");
+    tokio::time::timeout(Duration::from_secs(10), well).await.expect("the user path is probed");
     assert_eq!((erred(&metrics.probes), erred(&metrics.user_path_probes)), (0, 0));
     pay.send_replace("503 Service Unavailable");
     until(&mut reports, "gray by its user path", |r| r.states == [TargetState::UserPath]).await;
@@ -370,11 +370,11 @@ async fn a_service_whose_health_path_alone_answers_is_told_by_its_user_path() {
     assert!(erred(&metrics.user_path_probes) >= 3, "its own counter, after its own streak");
     assert_eq!(metrics.targets.with_label_values(&["user_path"]).get(), 1);
     pay.send_replace("200 OK");
-    until(&mut reports, "well again", |r| r.states == [TargetState::Ok]).await;
+    until(&mut reports, "healthy again", |r| r.states == [TargetState::Ok]).await;
     running.abort();
 }
 
-/// A server's feed: its list, its open join tokens, and whether it sends on who knows another server.
+/// A fake server feed: its list, its join tokens, and whether it turns away probers that have another server.
 struct Lists(watch::Receiver<v1::TargetList>, Mutex<Invitations>, watch::Receiver<bool>);
 
 const RING: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff\n";
@@ -405,11 +405,11 @@ impl ProberFeed for Lists {
         redeemed.map(|(_, reply)| tonic::Response::new(reply)).map_err(refused)
     }
     async fn greet(&self, _: tonic::Request<v1::Greeting>) -> Result<tonic::Response<v1::Greeted>, tonic::Status> {
-        Err(tonic::Status::unimplemented("an older server knows no greeting"))
+        Err(tonic::Status::unimplemented("older servers lack this RPC"))
     }
 }
 
-/// Its address.
+/// Serves `lists` and returns the address.
 async fn listen(lists: Lists) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -419,7 +419,7 @@ async fn listen(lists: Lists) -> SocketAddr {
     address
 }
 
-/// A server that has given a join token for `v1`: its address and the token.
+/// Starts a server that has issued a join token for `v1`. Returns its address and the token.
 async fn serve() -> (SocketAddr, String) {
     let mut open = Invitations::default();
     let token = open.invite(Name::new("v1").unwrap(), Millis(60_000), [3; TOKEN_BYTES], Mono(0)).unwrap();
@@ -442,16 +442,16 @@ async fn a_prober_without_a_keyring_is_let_in_once_by_its_token() {
     let refusal = async |keyring: &str, token: &str, vantage: &Name| {
         let asked = join::keyring(&file(keyring), &file(token), vantage, &servers[1..]).await;
         assert!(!file(keyring).exists(), "nothing is written");
-        format!("{:#}", asked.expect_err("nobody is let in"))
+        format!("{:#}", asked.expect_err("the join must fail"))
     };
     write("open", &token, 0o644);
     assert!(refusal("a", "open", &v1).await.contains("chmod 600"));
     write("cut", &token[..40], 0o600);
-    assert!(refusal("a", "cut", &v1).await.contains("no join token"));
+    assert!(refusal("a", "cut", &v1).await.contains("invalid join token"));
     write("token", &format!("{token}\n"), 0o600);
-    assert!(refusal("a", "token", &v2).await.contains("does not prove vantage `v2`"));
+    assert!(refusal("a", "token", &v2).await.contains("not valid for vantage `v2`"));
 
-    join::keyring(&file("a"), &file("token"), &v1, &servers).await.expect("let in, past the server that is dead");
+    join::keyring(&file("a"), &file("token"), &v1, &servers).await.expect("joins despite the dead server");
     assert_eq!(std::fs::read_to_string(file("a")).unwrap(), RING);
     assert_eq!(std::fs::metadata(file("a")).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(refusal("b", "token", &v1).await.contains("used already"));
@@ -472,7 +472,7 @@ async fn the_feed_takes_the_server_that_answers_and_keeps_its_list() {
     running.abort();
 }
 
-/// A prober's feed from these servers, and what it takes into use.
+/// Starts a target feed from these servers and returns the lists it accepts.
 fn follow(
     servers: &[SocketAddr],
     state_dir: Option<PathBuf>,
@@ -483,7 +483,7 @@ fn follow(
     (tokio::spawn(feed.run()), seen)
 }
 
-/// The next list that is in use, which is never none again.
+/// Waits for the next list, which is never `None`.
 async fn next(seen: &mut watch::Receiver<Option<Arc<List>>>) -> Arc<List> {
     tokio::time::timeout(Duration::from_secs(10), seen.changed()).await.expect("in time").unwrap();
     seen.borrow_and_update().clone().expect("a list")
@@ -498,9 +498,9 @@ async fn a_server_that_sends_it_on_is_left_and_its_list_stays_in_use() {
     let (running, mut seen) = follow(&[old, new], None);
     assert_eq!(next(&mut seen).await.revision, Revision([7; 32]));
     behind.send_replace(true);
-    assert_eq!(next(&mut seen).await.revision, Revision([8; 32]), "of the other server, and nothing in between");
+    assert_eq!(next(&mut seen).await.revision, Revision([8; 32]), "the other server's list, with nothing in between");
     running.abort();
-    // A prober that knows no other server is served there on.
+    // A prober with no other server keeps being served.
     let (running, mut seen) = follow(&[old], None);
     assert_eq!(next(&mut seen).await.revision, Revision([7; 32]));
     running.abort();

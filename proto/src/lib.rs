@@ -1,6 +1,4 @@
-//! Tidegate's own wire and record formats, and the words that both ends of xDS must spell alike.
-//!
-//! Generated code only, beside the constants: what a message means is decided where it is used.
+//! Tidegate's wire and record formats (generated code), and the constants shared by both ends of xDS.
 
 /// Generated from `tidegate/v1/*.proto`.
 #[allow(
@@ -28,19 +26,19 @@ pub mod record {
     tonic::include_proto!("tidegate.record.v1");
 }
 
-/// What an edge says when it answers in the place of a backend.
+/// Headers of responses that an edge generates instead of a backend.
 pub mod refusal {
-    /// Header of every such answer; its value says why.
+    /// Set on every such response. Its value gives the reason.
     pub const HEADER: &str = "x-tidegate-refusal";
-    /// `Retry-After` of those that another moment may change, in seconds.
+    /// `Retry-After` for temporary refusals, in seconds.
     pub const RETRY_AFTER_SECONDS: &str = "5";
 }
 
-/// Keys of Envoy metadata under which the control plane tells an edge what a place and a class are.
+/// Envoy metadata keys with which the control plane describes locations and classes to an edge.
 pub mod metadata {
     /// Namespace of `filter_metadata`.
     pub const NAMESPACE: &str = "tidegate";
-    /// On an endpoint's locality and on endpoints: the country of the place, `DE`.
+    /// On endpoints and their locality: the country, such as `DE`.
     pub const JURISDICTION: &str = "jurisdiction";
     /// On endpoints: `aws/us-east-1`.
     pub const REGION: &str = "region";
@@ -48,22 +46,21 @@ pub mod metadata {
     pub const PROVIDER: &str = "provider";
     /// On clusters and routes: `payroll/eu`.
     pub const CLASS: &str = "class";
-    /// On clusters: the permitted countries, a list of strings; [`ANYWHERE`] alone for anywhere. Always there: a cluster
-    /// without it is refused.
+    /// On clusters: the list of permitted countries, or just [`ANYWHERE`]. Required: a cluster without it is rejected.
     pub const PERMITTED: &str = "permitted";
-    /// The one entry of [`PERMITTED`] that stands for every country.
+    /// The [`PERMITTED`] entry that means every country.
     pub const ANYWHERE: &str = "*";
-    /// On clusters: [`TCP`] for those of databases; absent for HTTP.
+    /// On clusters: [`TCP`] for databases; absent for HTTP.
     pub const PROTOCOL: &str = "protocol";
     /// The one value of [`PROTOCOL`].
     pub const TCP: &str = "tcp";
-    /// On the filter chain of a database's writer route: the epoch, in decimal digits. Such a route is never kept on disk.
+    /// On the filter chain of a database's writer route: the epoch in decimal. Such a route is never persisted.
     pub const EPOCH: &str = "epoch";
 }
 
-/// TCP keepalive on both sides of a session to a database, alike at Envoy and at the edge.
+/// TCP keepalive on both sides of a database session, the same for Envoy and the edge.
 pub mod keepalive {
-    /// Silence before the first probe, and between two, in seconds.
+    /// Idle time before the first probe, and between probes, in seconds.
     pub const INTERVAL_SECONDS: u32 = 5;
     /// Unanswered probes that end the session.
     pub const PROBES: u32 = 3;
@@ -71,7 +68,6 @@ pub mod keepalive {
 
 /// Names of `EndpointLoadMetricStats` in load reports.
 pub mod load {
-    /// Requests that were answered with a good status, and the sum of milliseconds from their sending to the head of the
-    /// answer.
+    /// The number of successful requests and their total time to response headers, in milliseconds.
     pub const RESPONSE_MS: &str = "tidegate.response_ms";
 }

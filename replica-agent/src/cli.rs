@@ -1,4 +1,4 @@
-//! Verbs and their flags.
+//! Subcommands and flags.
 
 use crate::guard::{Cluster, Watchman, exec};
 use crate::{epoch_trigger, found, serve};
@@ -12,28 +12,30 @@ use tidegate_process::log::LogFormat;
 use tidegate_process::shutdown_signal;
 use tokio::net::UnixListener;
 
-/// Stands beside one PostgreSQL of a replicated database: lets clients in while it may serve them, and stops it when it may not.
+/// Runs alongside one PostgreSQL of a replicated database. Admits clients while that member may serve them, and stops
+/// it when it may not.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
-    /// Form of the log.
+    /// Log format.
     #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Starts and owns PostgreSQL as the agent says, and stops it when the agent is silent.
+    /// Run the watchdog, which starts PostgreSQL on the agent's command and stops it if the agent goes silent.
     Guard(Owned),
-    /// The agent itself: the gate, the lease, and what others ask.
+    /// Run the agent: the client gate, lease renewal, and the RPC service.
     Run(Box<Run>),
-    /// Writes the first record of a database, whose primary is the member that is named here. Run it beside that member's data.
+    /// Create a database's initial record, with this member as primary. Run it on that member's host.
     Found(Found),
-    /// Has tables refuse writes of a session that states an old epoch. Run it beside the primary; standbys get it by the log.
+    /// Install a trigger that rejects writes from sessions that declare an old epoch. Run it on the primary; standbys
+    /// get it through replication.
     EpochTrigger(epoch_trigger::Flags),
-    /// Becomes a program that ends with the process of this number.
+    /// Execute a program that exits when the process with this pid does.
     #[command(hide = true)]
     Exec {
         guard: u32,
@@ -43,16 +45,16 @@ enum Verb {
     },
 }
 
-/// Where PostgreSQL is.
+/// PostgreSQL's directories.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Owned {
-    /// Its data folder.
+    /// PostgreSQL's data directory.
     #[arg(long, env = "PGDATA")]
     pub(crate) data: PathBuf,
-    /// The folder of its programs.
+    /// Directory of PostgreSQL's binaries.
     #[arg(long, default_value = "/usr/lib/postgresql/15/bin")]
     pub(crate) bin: PathBuf,
-    /// A folder for sockets that only PostgreSQL's user can enter: whoever can, passes by the gate.
+    /// Socket directory. Restrict it to the PostgreSQL user, because anyone with access bypasses the gate.
     #[arg(long, default_value = "/run/tidegate")]
     pub(crate) run: PathBuf,
 }
@@ -62,23 +64,23 @@ impl Owned {
     }
 }
 
-/// Which member of which database, and where its record is.
+/// Identifies the database, this member, and the store.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Which {
-    /// The file of the database, the same for all its members: one document of `kind: Database`.
+    /// The database's configuration, identical on all members: one document of `kind: Database`.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: PathBuf,
-    /// The name of this member in it.
+    /// This member's name in that file.
     #[arg(long, value_name = "NAME")]
     pub(crate) member: String,
-    /// Where the record is: `etcd://HOST:2379,HOST:2379/PREFIX`.
+    /// Store that holds the database's record: `etcd://HOST:2379,HOST:2379/PREFIX`.
     #[arg(long, value_name = "etcd://...")]
     pub(crate) store: String,
-    /// What opens the store.
+    /// Credentials for the store.
     #[cfg(feature = "etcd")]
     #[command(flatten)]
     pub(crate) store_access: tidegate_store_etcd::Access,
-    /// Speak plain text beyond this machine.
+    /// Allow plaintext connections beyond loopback.
     #[arg(long)]
     pub(crate) insecure_plaintext: bool,
 }
@@ -89,49 +91,49 @@ pub(crate) struct Run {
     pub(crate) which: Which,
     #[command(flatten)]
     pub(crate) owned: Owned,
-    /// Folder for what the agent must not forget.
+    /// Directory for the agent's persistent state.
     #[arg(long, value_name = "DIR")]
     pub(crate) state_dir: PathBuf,
-    /// Address at which drivers and other agents ask.
+    /// RPC listen address for failover coordinators and other agents.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) listen: SocketAddr,
-    /// The writers' door.
+    /// Listen address for writers.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) writer: SocketAddr,
-    /// The standbys' door.
+    /// Listen address for standbys.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) replication: SocketAddr,
-    /// The readers' door.
+    /// Listen address for readers.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) reader: Option<SocketAddr>,
-    /// PEM with certificate and key, mode 0600: clients of the doors speak TLS by it.
+    /// PEM file (mode 0600) with the TLS certificate and key that the gate presents to clients.
     #[arg(long, value_name = "FILE")]
     pub(crate) door_cert: Option<PathBuf>,
-    /// Let clients of other machines in where PostgreSQL asks for no password (`trust` in pg_hba.conf).
+    /// Admit remote clients even if PostgreSQL asks for no password (`trust` in pg_hba.conf).
     #[arg(long)]
     pub(crate) insecure_trust: bool,
-    /// Sessions of writers and readers at one time. Standbys have room beside them.
+    /// Maximum concurrent writer and reader sessions. Standbys have a separate limit.
     #[arg(long, default_value_t = 1000)]
     pub(crate) sessions_max: usize,
-    /// Threads that serve the doors.
+    /// Number of threads that serve the gate.
     #[arg(long, default_value_t = 1)]
     pub(crate) gate_threads: usize,
     /// Address of /metrics and /healthz.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) metrics: Option<SocketAddr>,
-    /// The agent's own role, a superuser that PostgreSQL lets in at its socket. It does not pass the gate.
+    /// The agent's role: a superuser that can connect over PostgreSQL's socket. The gate rejects this role.
     #[arg(long, default_value = "postgres")]
     pub(crate) role: String,
-    /// The role as which standbys come to the primary.
+    /// Role that standbys use to connect to the primary.
     #[arg(long, default_value = "tidegate_standby")]
     pub(crate) standby_user: String,
-    /// A `.pgpass` file with its password.
+    /// A `.pgpass` file with that role's password.
     #[arg(long, value_name = "FILE")]
     pub(crate) standby_passfile: Option<PathBuf>,
-    /// How standbys speak to the primary, as libpq has it.
+    /// The libpq `sslmode` for standby connections to the primary.
     #[arg(long, default_value = "verify-full")]
     pub(crate) standby_sslmode: String,
-    /// Who signs the members' --door-cert, where that is not --tls-ca.
+    /// CA that signed the members' --door-cert, if it is not --tls-ca.
     #[arg(long, value_name = "FILE")]
     pub(crate) standby_ca: Option<PathBuf>,
     #[command(flatten)]
@@ -146,12 +148,13 @@ pub(crate) struct Found {
     pub(crate) owned: Owned,
 }
 
-/// Reads the flags and runs to the end; the exit code is 0 after SIGTERM or SIGINT, 1 after an error.
+/// Runs the program. Exits with 0 after SIGTERM or SIGINT, and 1 after an error.
 #[must_use]
 pub fn main() -> ExitCode {
     let Cli { verb, log_format } = Cli::parse();
     tidegate_process::log::init(log_format, "info");
-    // One thread, the first: PostgreSQL ends with the thread that started it, and the gate has threads of its own.
+    // Run on the main thread, because PostgreSQL exits when the thread that started it does. The gate has its own
+    // threads.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let done = runtime.map_err(anyhow::Error::from).and_then(|runtime| match verb {
         Verb::Guard(owned) => runtime.block_on(guard(owned)),
@@ -159,7 +162,7 @@ pub fn main() -> ExitCode {
         Verb::Found(found) => runtime.block_on(found::found(found)),
         Verb::EpochTrigger(flags) => runtime.block_on(epoch_trigger::install(flags)),
         Verb::Exec { guard, program, args } => {
-            Err(exec(guard, &program, &args)).with_context(|| format!("{} cannot be started", program.display()))
+            Err(exec(guard, &program, &args)).with_context(|| format!("cannot start {}", program.display()))
         }
     });
     match done {
@@ -171,13 +174,13 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Listens at a socket whose folder lets nobody else in.
+/// Binds a Unix socket, relying on its directory's permissions for access control.
 fn bind(socket: &Path) -> anyhow::Result<UnixListener> {
     match std::fs::remove_file(socket) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
         _ => {}
     }
-    UnixListener::bind(socket).with_context(|| format!("{} cannot be had", socket.display()))
+    UnixListener::bind(socket).with_context(|| format!("cannot listen on {}", socket.display()))
 }
 
 async fn guard(owned: Owned) -> anyhow::Result<()> {
@@ -186,7 +189,7 @@ async fn guard(owned: Owned) -> anyhow::Result<()> {
     let own = PathBuf::from("/proc/self/exe");
     let Owned { data, bin, run } = owned;
     let watchman = Watchman::new(Cluster { bin, data, run, own }).await;
-    tracing::info!("the guard waits for its agent");
+    tracing::info!("watchdog started; waiting for the agent");
     Ok(watchman.run(agents, until).await?)
 }
 

@@ -1,10 +1,10 @@
-//! The clocks: one that goes on while the machine sleeps, for leases, and one that people read.
+//! Clocks: one for leases that keeps running during suspend, and the wall clock.
 
 use nix::time::{ClockId, clock_gettime};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_domain::{Mono, Wall};
 
-/// `CLOCK_BOOTTIME`. It is the same for all processes of a machine.
+/// Reads `CLOCK_BOOTTIME`, which all processes on a host share.
 #[must_use]
 pub fn now() -> Mono {
     let read = clock_gettime(ClockId::CLOCK_BOOTTIME).ok();
@@ -12,7 +12,7 @@ pub fn now() -> Mono {
         let seconds = u64::try_from(at.tv_sec()).ok()?;
         seconds.checked_mul(1_000_000_000)?.checked_add(u64::try_from(at.tv_nsec()).ok()?)
     });
-    // Without a clock every lease has ended.
+    // If the clock cannot be read, treat every lease as expired.
     Mono(nanos.unwrap_or(u64::MAX))
 }
 

@@ -1,6 +1,8 @@
-//! The second belt: a trigger that refuses a write whose session states another epoch than the primary's.
+//! An additional safeguard: a trigger that rejects writes from a session that declares an epoch other than the
+//! primary's.
 //!
-//! It protects work that spans a failover. It is no fence: an old primary that is cut off knows its own epoch alone.
+//! It protects work that spans a failover. It is not a fence, because a partitioned old primary knows only its own
+//! epoch.
 
 use crate::agent::{Spare, Sql};
 use anyhow::anyhow;
@@ -9,30 +11,30 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Flags {
-    /// The PostgreSQL database that holds the tables.
+    /// The PostgreSQL database that contains the tables.
     #[arg(long)]
     dbname: String,
-    /// `TABLE` or `SCHEMA.TABLE`, spelled as the catalogue has it; may be repeated.
+    /// `TABLE` or `SCHEMA.TABLE`, spelled as in the catalogue; may be repeated.
     #[arg(long, required = true)]
     table: Vec<String>,
-    /// Refuse sessions that state no epoch too.
+    /// Also reject sessions that declare no epoch.
     #[arg(long)]
     required: bool,
-    /// Take the trigger from these tables.
+    /// Remove the trigger from these tables.
     #[arg(long, conflicts_with = "required")]
     remove: bool,
-    /// The folder of PostgreSQL's socket, as the agent has it.
+    /// PostgreSQL's socket directory, as given to the agent.
     #[arg(long, default_value = "/run/tidegate")]
     run: PathBuf,
-    /// The agent's own role.
+    /// The agent's role.
     #[arg(long, default_value = "postgres")]
     role: String,
 }
 
-/// For all tables or for none.
+/// Installs or removes the trigger on all tables atomically.
 pub(crate) async fn install(flags: Flags) -> anyhow::Result<()> {
     let Flags { dbname, table: tables, required, remove, run, role } = flags;
-    // Whoever waits for a table's lock holds up all its writers.
+    // Waiting for a table's lock blocks all its writers, so limit the wait.
     let mut statements = format!("set lock_timeout = '2s'; {}", include_str!("epoch_trigger.sql"));
     for table in &tables {
         let parts: Vec<String> =
@@ -50,7 +52,7 @@ pub(crate) async fn install(flags: Flags) -> anyhow::Result<()> {
     let sql = Sql { run, role, names: BTreeMap::new(), quorum: 0, spare: Spare::default() };
     sql.run_in(&dbname, &statements).await.map_err(|why| {
         anyhow!(
-            "nothing was changed in {dbname} at {}: {why}; run this beside the primary, as PostgreSQL's user",
+            "nothing was changed in {dbname} at {}: {why}; run this on the primary's host as the PostgreSQL user",
             sql.run.display()
         )
     })?;

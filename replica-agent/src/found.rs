@@ -1,4 +1,5 @@
-//! The first record of a database. A person writes it once; from then on it changes by compare-and-set alone.
+//! Creates a database's initial record. An operator runs this once; afterwards the record changes only by
+//! compare-and-set.
 
 use crate::cli::{Found, Owned};
 use crate::serve::{me, store};
@@ -6,7 +7,7 @@ use anyhow::{Context, ensure};
 use tidegate_domain::{Epoch, FencedBy, Incarnation, MemberId, Members, Phase, Record, Roster, Stamp, SyncMode};
 use tidegate_failover::{KeptError, Ledger};
 
-/// The timeline of the data in this folder.
+/// Reads the data directory's timeline.
 fn timeline(owned: &Owned) -> anyhow::Result<u64> {
     let program = owned.bin.join("pg_controldata");
     let output = std::process::Command::new(&program).env("LC_ALL", "C").arg("-D").arg(&owned.data).output();
@@ -17,7 +18,8 @@ fn timeline(owned: &Owned) -> anyhow::Result<u64> {
     line.and_then(|number| number.trim().parse().ok()).with_context(|| format!("{}: no timeline", program.display()))
 }
 
-/// With `primary` alone, in the epoch of its timeline: each promotion then has a timeline of the same number.
+/// Builds a record in which only `primary` is acknowledged. The epoch equals the current timeline, so that each
+/// promotion's timeline matches its epoch.
 fn first(primary: MemberId, members: Members, quorum: u8, timeline: u64) -> impl FnOnce(Incarnation) -> Record {
     move |incarnation| Record {
         stamp: Stamp { incarnation, epoch: Epoch(timeline) },
@@ -40,8 +42,8 @@ pub(crate) async fn found(found: Found) -> anyhow::Result<()> {
     let timeline = timeline(&found.owned)?;
     ensure!(
         found.owned.data.join("postgresql.conf").is_file(),
-        "{} holds no postgresql.conf. Debian's clusters keep theirs in /etc/postgresql: move it here with pg_hba.conf and \
-         pg_ident.conf, and take out the lines that name files and folders",
+        "{} contains no postgresql.conf. Debian keeps it in /etc/postgresql: move it here with pg_hba.conf and \
+         pg_ident.conf, and remove the lines that set file and directory paths",
         found.owned.data.display()
     );
     let members: Members = me.database.members.iter().map(|m| m.id).collect();
@@ -49,10 +51,10 @@ pub(crate) async fn found(found: Found) -> anyhow::Result<()> {
     let ledger = Ledger::new(store(&found.which).await?, me.database.name.as_str());
     match ledger.with(move |ledger| ledger.found(record)).await {
         Ok(_) => {
-            eprintln!("{} begins in epoch {timeline} with {} as its primary", me.database.name, found.which.member);
+            eprintln!("{} starts in epoch {timeline} with {} as its primary", me.database.name, found.which.member);
             Ok(())
         }
-        Err(KeptError::Overtaken) => anyhow::bail!("the store has a record of {} already", me.database.name),
+        Err(KeptError::Overtaken) => anyhow::bail!("the store already has a record for {}", me.database.name),
         Err(error) => Err(error.into()),
     }
 }

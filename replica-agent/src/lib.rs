@@ -1,7 +1,8 @@
-//! Beside each PostgreSQL of a replicated database: the gate before it, the guard that owns it, and the agent.
+//! Runs alongside each PostgreSQL of a replicated database: the gate that proxies its clients, the watchdog that
+//! supervises it, and the agent.
 //!
-//! Owns sockets, clocks, files and processes. When PostgreSQL may run as primary and when its clients are served is decided by the machine
-//! of `tidegate-promotion`; who is primary is nobody's decision here.
+//! This crate does the I/O. The state machine in `tidegate-promotion` decides when PostgreSQL may run as primary and
+//! serve clients. The choice of primary is not made here.
 
 pub mod agent;
 pub mod cli;

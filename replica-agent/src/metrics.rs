@@ -1,4 +1,4 @@
-//! What an agent tells of itself, in Prometheus's text form.
+//! The agent's Prometheus metrics.
 
 use crate::clock;
 use crate::gate::{Desk, Gate};
@@ -29,7 +29,7 @@ fn text((desk, gate, identity): &Shared) -> prometheus::Result<String> {
         registry.register(Box::new(made))
     };
     let agent = desk.agent();
-    let role = IntGaugeVec::new(Opts::new("role", "1 for what PostgreSQL runs as here."), &["role"])?;
+    let role = IntGaugeVec::new(Opts::new("role", "1 for PostgreSQL's current role on this member."), &["role"])?;
     let runs = match agent.postgres {
         Postgres::Stopped => "stopped",
         Postgres::Standby => "standby",
@@ -40,25 +40,25 @@ fn text((desk, gate, identity): &Shared) -> prometheus::Result<String> {
     }
     registry.register(Box::new(role))?;
     let left = agent.lease.map_or(0, |lease| lease.until.since(clock::now()).0);
-    gauge("epoch", "The newest epoch that this member has seen.", agent.seen.epoch.0)?;
+    gauge("epoch", "Newest epoch that this member has seen.", agent.seen.epoch.0)?;
     gauge(
         "lease_left_milliseconds",
-        "For how long writers are served if nothing renews the lease; 0: they are not.",
+        "Time until the lease expires unless renewed; 0 if writers are not being served.",
         left,
     )?;
     gauge(
         "members_counted",
-        "Members whose word this primary needs while the store is away.",
+        "Members whose confirmation this primary needs while the store is unavailable.",
         agent.counts.len().into(),
     )?;
-    gauge("sessions", "Sessions of writers and readers at the gate.", gate.sessions() as u64)?;
+    gauge("sessions", "Open writer and reader sessions at the gate.", gate.sessions() as u64)?;
     let counts = gate.counts();
-    counter("sessions_total", "Sessions that were let in.", &counts.admitted)?;
-    counter("refused_total", "Connections that the gate refused.", &counts.refused)?;
-    counter("cut_total", "Sessions that ended because this member may not answer them any more.", &counts.cut)?;
+    counter("sessions_total", "Sessions admitted by the gate.", &counts.admitted)?;
+    counter("refused_total", "Connections refused by the gate.", &counts.refused)?;
+    counter("cut_total", "Sessions terminated because this member may no longer serve them.", &counts.cut)?;
     counter(
         "held_back_bytes_total",
-        "Bytes of PostgreSQL's answers that came too late to be relayed.",
+        "Bytes of PostgreSQL replies withheld because they arrived after the lease ended.",
         &counts.held_back,
     )?;
     let mut page = Vec::new();

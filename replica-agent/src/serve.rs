@@ -1,4 +1,4 @@
-//! The wiring of an agent: its parts, its doors, and what it tells.
+//! Wires up the agent, its gate and its metrics.
 
 use crate::agent::{Folder, Login, Me, Parts, Running, Seals, Spare, Sql, begin};
 use crate::cli::{Run, Which};
@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::transport::Server;
 
-/// The store by its address, as soon as it answers.
+/// Connects to the store, waiting until it responds.
 #[cfg(feature = "etcd")]
 pub(crate) async fn store(which: &Which) -> anyhow::Result<Arc<dyn Store>> {
     let mut place: tidegate_store_etcd::Place = which.store.parse()?;
@@ -31,7 +31,7 @@ pub(crate) async fn store(_: &Which) -> anyhow::Result<Arc<dyn Store>> {
     bail!("this replica-agent was built without etcd: build it with `--features etcd`")
 }
 
-/// The database by its file, and which member this is.
+/// Loads the database's configuration and identifies this member.
 pub(crate) fn me(which: &Which) -> anyhow::Result<Me> {
     let database: Database = load_database(&which.config)?;
     let Some(id) = database.named(&which.member).map(|member| member.id) else {
@@ -51,12 +51,12 @@ fn doors(run: &Run) -> anyhow::Result<BTreeMap<Door, StdListener>> {
     all.into_iter().filter_map(bind).collect()
 }
 
-/// Plain text stays on this machine, unless that is wanted.
+/// Refuses plaintext beyond loopback unless it is explicitly allowed.
 fn check_plain_text(run: &Run) -> anyhow::Result<()> {
     let (mut exposed, far) = (Vec::new(), |at: &SocketAddr| !at.ip().is_loopback());
     if run.door_cert.is_none() {
         let doors = [Some(run.writer), Some(run.replication), run.reader];
-        exposed.extend(doors.into_iter().flatten().filter(far).map(|at| format!("the door at {at} (--door-cert)")));
+        exposed.extend(doors.into_iter().flatten().filter(far).map(|at| format!("the gate port at {at} (--door-cert)")));
     }
     if !run.tls.is_given() && far(&run.listen) {
         exposed.push(format!("--listen {}", run.listen));
@@ -64,14 +64,14 @@ fn check_plain_text(run: &Run) -> anyhow::Result<()> {
     Ok(refuse_plain_text(&exposed, run.which.insecure_plaintext)?)
 }
 
-/// Serves until `until` ends. PostgreSQL goes on under its guard, until the lease is over.
+/// Serves until `until` completes. PostgreSQL then keeps running under its watchdog until the lease expires.
 pub(crate) async fn serve(run: Run, until: impl Future<Output = ()>) -> anyhow::Result<()> {
     check_plain_text(&run)?;
     let me = me(&run.which)?;
     std::fs::create_dir_all(&run.state_dir).with_context(|| format!("--state-dir {}", run.state_dir.display()))?;
     let identity = Identity::open(&run.tls, Part::Agent, Some(&me.certificate(&run.which.member)))?;
     let tls = run.door_cert.as_deref().map(certificate).transpose().map_err(anyhow::Error::msg)?;
-    // Before anything else: who cannot have its ports must not begin to hold a lease.
+    // Bind first: an agent that cannot get its ports must not acquire a lease.
     let doors = doors(&run)?;
     let listener = Listener::bind(run.listen, Spoken::Grpc, identity.as_ref(), false).await?;
     let metrics = match run.metrics {
@@ -114,10 +114,10 @@ pub(crate) async fn serve(run: Run, until: impl Future<Output = ()>) -> anyhow::
     });
     tokio::select! {
         () = until => Ok(()),
-        _ = work.join_next() => bail!("a part of the agent ended by itself"),
+        _ = work.join_next() => bail!("an agent task exited unexpectedly"),
         Some(ended) = services.join_next() => {
-            ended?.context("a service ended")?;
-            bail!("a service ended by itself")
+            ended?.context("a service failed")?;
+            bail!("a service exited unexpectedly")
         }
     }
 }
@@ -128,9 +128,9 @@ async fn start(run: &Run, me: Me, identity: Option<Arc<Identity>>) -> anyhow::Re
         me.database.members.iter().map(|m| Member { id: m.id, agent: m.agent.clone() }).collect();
     let agents = Arc::new(Agents::new(name, &members, identity, run.which.insecure_plaintext)?);
     let ledger = Ledger::new(store(&run.which).await?, name);
-    // PostgreSQL reads them from within its data folder.
+    // PostgreSQL resolves relative paths from its data directory.
     let whole = |file: Option<&std::path::PathBuf>| file.map(std::path::absolute).transpose();
-    // Given an authority, libpq verifies under `require` too.
+    // With a CA file, libpq verifies the certificate even under `require`.
     let usual = run.tls.tls_ca.as_ref().filter(|_| run.standby_sslmode.starts_with("verify"));
     let login = Login {
         user: run.standby_user.clone(),

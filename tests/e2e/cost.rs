@@ -1,4 +1,4 @@
-//! From a feed over HTTP through the server to a move and what the command says of it; the books over a restart; a machine's notice.
+//! Cost end to end: from an HTTP feed to a move and its CLI output, cost state across a restart, and eviction notices.
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal::SIGTERM;
@@ -11,7 +11,7 @@ use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Remote, Stand, until};
 use tidegate_feeds::{Kind, fake::FakeFeeds};
 
-/// A hundred machines, 60 of them in `one/a` at first. Moving 20 costs $2.
+/// 100 instances, 60 of them initially in `one/a`. Moving 20 costs $2.
 const PRICES: [(&str, &str, &str); 5] = [
     ("Economics", "economics", "tariffs: none, hour: 12s"),
     ("Pool", "one/a", "listPrice: $1, spotShare: 100 %"),
@@ -62,7 +62,7 @@ async fn a_price_moves_traffic_once_it_pays_and_a_notice_at_once() -> Result<()>
     stand.server_flags = vec![format!("--signals={}", file.display())];
     let (token, line) = new_token("shop-b-0", Role::Machine, None).map_err(anyhow::Error::msg)?;
     fs::write(stand.file("tokens"), fs::read_to_string(stand.file("tokens"))? + &line)?;
-    // A copy has the mode that a secret needs.
+    // Copying gives the file the permissions that a secret needs.
     fs::copy(stand.file("token-admin"), stand.file("token-machine"))?;
     fs::write(stand.file("token-machine"), token)?;
     restart(&mut stand).await?;
@@ -104,17 +104,17 @@ async fn who_takes_over_has_the_books_and_makes_the_move_that_was_due() -> Resul
     price(&stand, prices)?;
     let follower = format!("--server=http://{}", stand.others[0].api);
     says(&stand, &["cost", "explain", "shop", &follower], "paused").await?;
-    until("a word to one server is not taken for a word to all", PATIENCE, || async {
+    until("a notice that reached one server is not reported as reaching all", PATIENCE, || async {
         let out = stand.cli(&["notice", "withdraw", "shop-b-0", "--reason", "it stays", &follower])?;
-        ensure!(String::from_utf8_lossy(&out.stderr).contains("1 of 3 servers were told"), "{out:?}");
+        ensure!(String::from_utf8_lossy(&out.stderr).contains("1 of 3 servers were notified"), "{out:?}");
         Ok(())
     })
     .await?;
     stand.server.kill_nine()?;
     says(&stand, &["automation", "resume", "--only", "economic", "--reason", "now"], "").await?;
     says(&stand, &["cost", "explain", "shop"], "100 rps, $72.00 an hour").await?;
-    // Not their number: on a starved machine places turn gray, and are left for a moment.
-    until("the move is booked beside what the pause has cost", PATIENCE, || async {
+    // Do not check the number of moves: on an overloaded host, regions briefly turn gray and lose traffic.
+    until("the move and the cost of the pause are both recorded", PATIENCE, || async {
         let books = account(&stand)?;
         ensure!(books.moves > 0 && books.forgone_micros != 0 && books.paid_micros <= books.bound_micros, "{books:?}");
         Ok(())
@@ -123,7 +123,7 @@ async fn who_takes_over_has_the_books_and_makes_the_move_that_was_due() -> Resul
     stand.tidegate(&["replay", "all"]).map(drop)
 }
 
-/// The history has what the books have, and the move once.
+/// Checks that the exported history matches the cost state and contains the move once.
 fn exported(stand: &Stand) -> Result<()> {
     let booked = || account(stand).map(|account| account.paid_micros as f64 / 1e6);
     let paid = booked()?;
@@ -134,7 +134,7 @@ fn exported(stand: &Stand) -> Result<()> {
         rows.map(|row| Ok(row.rsplit(',').next().unwrap_or_default().parse::<f64>()?)).sum()
     };
     ensure!(sum(",migration,")? == 2.0 && sum(",two,b,b,Migration")? == 2.0, "{costs}");
-    // Ticks without a price, just after a start, are in the history alone.
+    // Ticks without a price, just after startup, appear only in the history.
     ensure!((paid * 0.8..booked()? * 1.5).contains(&sum("")?), "{paid} were paid: {costs}");
     ensure!(fs::read_to_string(stand.file("out/readings.csv"))?.contains(",one/a,spot,1.2"));
     Ok(())
@@ -153,7 +153,7 @@ async fn evicted(stand: &Stand, fake: &FakeFeeds) -> Result<()> {
     args.push(format!("--token-file={}", stand.file("token-machine").display()));
     fake.evict("shop-b-0", Millis(120_000));
     let _watcher = Process::start(&program("tidegate")?, &args, &stand.file("watcher.log"))?;
-    says(stand, &["audit"], "endpoint shop-b-0 is under a notice of eviction, says shop-b-0").await?;
+    says(stand, &["audit"], "eviction notice reported by shop-b-0").await?;
     stand.tidegate(&["notice", "give", "shop-b-1", "--reason", "it goes too"])?;
     says(stand, &["cost", "explain", "shop"], "100 rps, $120.00 an hour").await?;
     stand.tidegate(&["notice", "withdraw", "shop-b-1", "--reason", "it stays"])?;

@@ -1,4 +1,5 @@
-//! The Kubernetes scenarios of the demo, headless: they hold, and their raw files alone give the same summary.
+//! Runs the demo's Kubernetes scenarios headless. Their invariants must hold, and their raw files must reproduce the
+//! summary.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -10,7 +11,7 @@ use tidegate_e2e::{NO_ENVOY, left_out, played};
 /// The default demo takes under three minutes on an idle machine.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Plays one scenario, whose own checks must all hold, and returns its row of the summary.
+/// Runs one scenario, requires its own checks to pass, and returns its summary row.
 async fn play(args: &[&str]) -> Result<Value> {
     let _machine = alone().await;
     let dir = tempfile::tempdir()?;
@@ -18,7 +19,7 @@ async fn play(args: &[&str]) -> Result<Value> {
     let recomputed = played::verify(dir.path()).await?;
     ensure!(summary == recomputed, "the raw files give another summary:\n{summary:#}\n{recomputed:#}");
     ensure!(summary["ok"] == true && summary["faults"] == serde_json::json!([]), "{summary:#}");
-    summary["stories"].get(0).cloned().context("no scenario was played")
+    summary["stories"].get(0).cloned().context("no scenario ran")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

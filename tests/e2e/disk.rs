@@ -1,4 +1,5 @@
-//! A full disk under the store: the server goes on, a wish is refused, an outage still moves the traffic.
+//! With the store's disk full, the server keeps running and rejects operator requests, but an outage still moves
+//! traffic.
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -8,7 +9,7 @@ use tidegate_harness::disk::SmallDisk;
 
 const MEBIBYTE: u64 = 1024 * 1024;
 
-/// Writes until the store says that it is full: redb has some room inside its file.
+/// Writes until the store reports that it is full. redb has some free space inside its file.
 async fn until_refused(stand: &Stand) -> Result<()> {
     let path = stand.file("fleet/service.yaml");
     let good = fs::read_to_string(&path)?;
@@ -16,7 +17,7 @@ async fn until_refused(stand: &Stand) -> Result<()> {
     let round = std::cell::Cell::new(0_u64);
     until("a write is refused", PATIENCE, || async {
         round.set(round.get() + 1);
-        // Another demand and text that no earlier revision had, so that nothing is stored once for both.
+        // Change the demand and add unique text, so that revisions cannot be deduplicated.
         let n = round.get();
         let demand = format!("edge-de: {} rps", 100 + n % 2);
         let comment: String = (0..48).map(|line| format!("# {n} {line} {filler}\n")).collect();
@@ -39,31 +40,31 @@ async fn a_full_disk_refuses_wishes_and_still_records_an_outage() -> Result<()> 
     let envoy = stand.envoy().await?;
     let full = disk.fill("others-1", u64::MAX)?;
     until_refused(&stand).await?;
-    // Others take a part of the room that the reserve has left, so that the store cannot think that all is well again.
+    // Consume part of the space freed by the reserve, so that the store does not consider itself recovered.
     let more = disk.fill("others-2", 8 * MEBIBYTE)?;
-    eprintln!("{} and then {} KiB were taken by others", full / 1024, more / 1024);
+    eprintln!("filler files took {} and then {} KiB", full / 1024, more / 1024);
     let out = stand.cli(&["drain", "one", "--reason", "on a full disk"])?;
     let said = String::from_utf8_lossy(&out.stderr);
     ensure!(out.status.code() == Some(1) && said.contains("TG-3001") && said.contains("free space"), "{said}");
     let status = stand.status().await?;
     ensure!(status.drains.is_empty() && status.store.starts_with("FULL"), "{status:?}");
     if envoy.is_some() {
-        ensure!(stand.request("eu").await?.0 == 200, "it serves no more");
+        ensure!(stand.request("eu").await?.0 == 200, "the proxy stopped serving");
     }
     let before = status.generation;
     let dead: Vec<_> = stand.one.iter().map(|b| b.address).collect();
     stand.one.clear();
-    until("an outage moves the traffic all the same", PATIENCE, || async {
+    until("an outage still moves the traffic", PATIENCE, || async {
         let status = stand.status().await?;
         ensure!(stand.share("one/a").await? == 0 && status.generation > before, "{status:?}");
         ensure!(status.edges_acked == status.edges, "{status:?}");
-        ensure!(status.store.starts_with("FULL"), "a full disk must not look well: {}", status.store);
+        ensure!(status.store.starts_with("FULL"), "a full disk must not be reported as healthy: {}", status.store);
         Ok(())
     })
     .await?;
     disk.free("others-1")?;
     disk.free("others-2")?;
-    until("the store is well again", PATIENCE, || async {
+    until("the store is healthy again", PATIENCE, || async {
         let status = stand.status().await?;
         ensure!(status.store == "ok", "{}", status.store);
         Ok(())

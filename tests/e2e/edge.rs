@@ -1,4 +1,4 @@
-//! A real Envoy follows: a drain, an outage, a refusal of its own.
+//! A real Envoy follows a drain and an outage, and its own rejections are reported.
 
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
@@ -24,13 +24,13 @@ async fn a_drain_reweights_a_real_envoy_and_loses_nothing() -> Result<()> {
     .await?;
     weights_agree(&stand, admin, 2).await?;
     let dry = stand.cli(&["drain", "one", "--reason", "practice", "--dry-run"])?;
-    ensure!(dry.status.code() == Some(3), "a dry run with steps ahead says 3: {dry:?}");
+    ensure!(dry.status.code() == Some(3), "a dry run with pending steps exits with 3: {dry:?}");
     stand.tidegate(&["drain", "one", "--reason", "practice", "--wait", "--grace", "1s", "--timeout", "30s"])?;
     ensure!(stand.share("one/a").await? == 0);
     let (before, _) = counts(&stand);
     until("200 more requests", PATIENCE, || async {
         let (one, two) = counts(&stand);
-        ensure!(one == before, "the drained place saw a new request");
+        ensure!(one == before, "the drained region received a new request");
         ensure!(two >= 200, "{two}");
         Ok(())
     })
@@ -38,7 +38,7 @@ async fn a_drain_reweights_a_real_envoy_and_loses_nothing() -> Result<()> {
     agrees_with_envoy(&stand, admin).await?;
     weights_agree(&stand, admin, 1).await?;
     stand.tidegate(&["restore", "one", "--reason", "practice is over"])?;
-    until("the place carries again", PATIENCE, || async {
+    until("the region carries traffic again", PATIENCE, || async {
         ensure!(stand.share("one/a").await? >= 5000);
         Ok(())
     })
@@ -51,16 +51,16 @@ async fn a_drain_reweights_a_real_envoy_and_loses_nothing() -> Result<()> {
     Ok(())
 }
 
-/// Envoy's own pages say what `tidegate edges` and `splits` say.
+/// Checks that Envoy's admin pages agree with `tidegate edges` and `splits`.
 async fn agrees_with_envoy(stand: &Stand, admin: std::net::SocketAddr) -> Result<()> {
     let clusters = client()?.get(format!("http://{admin}/clusters?format=json")).send().await?.text().await?;
     let clusters: serde_json::Value = serde_json::from_str(&clusters)?;
     let clusters = clusters["cluster_statuses"].as_array().context("no clusters")?;
     let shop = clusters.iter().find(|c| c["name"] == "shop/eu").context("no cluster shop/eu")?;
-    // A drained host may stay listed, but never as one that takes new requests.
+    // A drained host may stay listed, but must not accept new requests.
     let hosts = shop["host_statuses"].as_array().context("no hosts")?;
     let taking: Vec<_> = hosts.iter().filter(|h| h["health_status"]["eds_health_status"] == "HEALTHY").collect();
-    ensure!(taking.iter().all(|h| h["locality"]["region"] == "two/b"), "the drained place takes requests: {taking:?}");
+    ensure!(taking.iter().all(|h| h["locality"]["region"] == "two/b"), "the drained region accepts requests: {taking:?}");
     ensure!(taking.len() == stand.two.len(), "{taking:?} in Envoy");
     let edges = stand.edges().await?;
     let edge = edges.edges.iter().find(|e| e.node == "envoy-1").context("the Envoy is not listed")?;
@@ -69,8 +69,8 @@ async fn agrees_with_envoy(stand: &Stand, admin: std::net::SocketAddr) -> Result
     Ok(())
 }
 
-/// What Envoy holds (`/config_dump`), place by place, is what `splits` says to the basis point, in `places` places; and
-/// every class has its cluster and is led to by a route.
+/// Checks that Envoy's `/config_dump` matches `splits` to the basis point across `places` regions, and that every class
+/// has a cluster and a route.
 async fn weights_agree(stand: &Stand, admin: std::net::SocketAddr, places: usize) -> Result<()> {
     let dump = client()?.get(format!("http://{admin}/config_dump?include_eds")).send().await?.text().await?;
     let dump: serde_json::Value = serde_json::from_str(&dump)?;
@@ -117,7 +117,7 @@ async fn a_dead_cloud_loses_its_traffic_within_seconds() -> Result<()> {
     stand.one.clear();
     stand.probers[0].kill_nine()?;
     let died = Instant::now();
-    until("nothing goes to the dead place", PATIENCE, || async {
+    until("nothing goes to the failed region", PATIENCE, || async {
         ensure!(stand.share("one/a").await? == 0);
         let status = stand.status().await?;
         ensure!(status.edges == 1 && status.edges_acked == 1, "the Envoy has not acknowledged");
@@ -140,7 +140,7 @@ async fn what_envoy_refuses_is_shown_in_its_words_and_the_last_good_stays() -> R
     let Some((_envoy, _)) = stand.envoy().await? else { return Ok(()) };
     let good = stand.file("fleet/service.yaml");
     let text = std::fs::read_to_string(&good)?;
-    // An address that no machine has (RFC 5737): our checks cannot know, but Envoy cannot listen there.
+    // A documentation address (RFC 5737) passes our validation, but Envoy cannot listen on it.
     let (ip, port) = (stand.at.listener.ip(), stand.at.listener.port());
     let bad = text.replace(&format!("address: {ip}, port: {port}"), &format!("address: 192.0.2.1, port: {port}"));
     ensure!(bad != text);

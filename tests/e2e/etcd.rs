@@ -1,4 +1,4 @@
-//! The store on a real etcd: the promises that every backend makes, a server on it, what guards it, and what it costs.
+//! The store on a real etcd: backend conformance, a server running on it, authentication, and commit latency.
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmType};
@@ -18,7 +18,7 @@ use tidegate_store::{Embedded, HealthMode, Op, Options, Reason, Store, StoreErro
 use tidegate_store_etcd::{Access, Etcd, Place};
 use tokio::runtime::Handle;
 
-/// Real time, and a hand on etcd's own history.
+/// Conformance environment with real time and access to etcd's compaction.
 struct Real {
     runtime: Handle,
     client: etcd_client::Client,
@@ -63,7 +63,7 @@ async fn a_server_on_etcd_outlives_its_leader_and_starts_again_from_it() -> Resu
     stand.tidegate(&["drain", "one", "--reason", "before the leader dies"])?;
     let leader = remote.etcd.leader().await?;
     remote.etcd.kill(leader).await;
-    until("a wish is kept again", PATIENCE, || async {
+    until("an intent is persisted again", PATIENCE, || async {
         let out = stand.cli(&["restore", "one", "--reason", "after the leader died"])?;
         let known = stand.status().await?.drains.is_empty();
         ensure!(out.status.success() || known, "{}", String::from_utf8_lossy(&out.stderr));
@@ -74,7 +74,7 @@ async fn a_server_on_etcd_outlives_its_leader_and_starts_again_from_it() -> Resu
     stand.server.kill_nine()?;
     stand.restart_server()?;
     stand.whole().await?;
-    ensure!(stand.status().await?.generation >= before, "what was committed is there");
+    ensure!(stand.status().await?.generation >= before, "the committed plan survived");
     remote.etcd.start(leader)?;
     stand.records_hold()
 }
@@ -85,18 +85,19 @@ async fn is_left(stand: &Stand) -> Result<()> {
     Ok(())
 }
 
-/// As docs/runbooks/store-full.md makes room where there is no database, and as members do that come back without their data.
+/// Covers the procedure in docs/runbooks/store-full.md for freeing space without databases, and members that return
+/// without their data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_etcd_that_is_emptied_under_its_servers_is_filled_with_what_stood() -> Result<()> {
     let Some(remote) = Remote::beside(None).await? else { return Ok(()) };
     let mut stand = Stand::several(&remote).await?;
     stand.tidegate(&["drain", "one", "--reason", "it outlives its store"])?;
-    until("the drained place has no weight", PATIENCE, || is_left(&stand)).await?;
+    until("the drained region has no weight", PATIENCE, || is_left(&stand)).await?;
     let before = stand.status().await?.generation;
     let all = etcd_client::DeleteOptions::new().with_prefix();
     let gone = remote.client(0).await?.delete("/cell/", Some(all)).await?.deleted();
     ensure!(gone > 10, "{gone} keys");
-    until("a plan is kept there again", PATIENCE, || async {
+    until("a plan is persisted again", PATIENCE, || async {
         let now = stand.status().await?;
         ensure!(now.generation > before && now.drains.len() == 1, "{now:?}");
         Ok(())
@@ -126,13 +127,13 @@ async fn an_emptied_etcd_brings_no_configuration_of_before_back() -> Result<()> 
     let before = stand.status().await?;
     ensure!(before.policy != first.policy);
     remote.client(0).await?.delete("/emptied/", Some(etcd_client::DeleteOptions::new().with_prefix())).await?;
-    let now = until("a plan is kept there again", PATIENCE, || async {
+    let now = until("a plan is persisted again", PATIENCE, || async {
         let now = stand.status().await?;
         ensure!(now.generation > before.generation, "{now:?}");
         Ok(now)
     })
     .await?;
-    ensure!((&now.policy, &now.fleet) == (&before.policy, &before.fleet), "that of the start is back: {now:?}");
+    ensure!((&now.policy, &now.fleet) == (&before.policy, &before.fleet), "the startup configuration came back: {now:?}");
     stand.records_hold()
 }
 
@@ -144,15 +145,15 @@ async fn a_server_starts_and_serves_while_etcd_is_at_its_quota() -> Result<()> {
     stand.server.kill_nine()?;
     let mut client = remote.client(0).await?;
     client.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await?;
-    ensure!(client.put("more", "", None).await.is_err(), "the alarm refuses nothing");
+    ensure!(client.put("more", "", None).await.is_err(), "the alarm did not block writes");
     stand.restart_server()?;
-    let serves = until("the plan that stood is served", PATIENCE, || async {
+    let serves = until("the previous plan is served", PATIENCE, || async {
         ensure!(stand.splits().await? == before);
         Ok(())
     });
     serves.await.with_context(|| stand.server.printed())?;
     client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, None).await?;
-    until("a wish is kept again", PATIENCE, || async { stand.tidegate(&["drain", "one", "--reason", "room"]) }).await?;
+    until("an intent is persisted again", PATIENCE, || async { stand.tidegate(&["drain", "one", "--reason", "room"]) }).await?;
     stand.records_hold()
 }
 
@@ -160,10 +161,10 @@ async fn a_server_starts_and_serves_while_etcd_is_at_its_quota() -> Result<()> {
 async fn the_last_part_of_the_quota_is_for_safety_moves() -> Result<()> {
     let Some(remote) = Remote::start().await? else { return Ok(()) };
     let mut place: Place = remote.etcd.place("/nearly-full").parse()?;
-    // The members hold more than that as soon as they stand.
+    // A freshly started cluster already exceeds this.
     place.access.quota = Some(1_000);
     let store = Etcd::open(place)?;
-    until("it knows", PATIENCE, || async {
+    until("the store reports that it is full", PATIENCE, || async {
         let health = store.health();
         ensure!(health.mode == HealthMode::Full && health.reserve_wanted == 150, "{health:?}");
         Ok(())
@@ -175,11 +176,11 @@ async fn the_last_part_of_the_quota_is_for_safety_moves() -> Result<()> {
     ensure!(matches!(store.put_blob(b"plan", Urgency::Ordinary), Err(StoreError::Full { .. })));
     store.put_blob(b"plan", Urgency::Safety)?;
     ensure!(store.txn(put().urgent())?.succeeded && store.get("a")?.is_some());
-    ensure!(store.txn(Txn::of(vec![Op::delete("a")]))?.succeeded, "what takes away is taken");
+    ensure!(store.txn(Txn::of(vec![Op::delete("a")]))?.succeeded, "deletes are still accepted");
     Ok(())
 }
 
-/// An authority, and a certificate that is good for every slot of the stage, as server and as client.
+/// Creates a CA and a certificate valid for every harness slot, for both server and client use.
 fn certificates(dir: &Path) -> Result<Guard> {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
     let mut authority = CertificateParams::new(Vec::new())?;
@@ -223,7 +224,7 @@ async fn a_guarded_etcd_wants_certificate_and_password() -> Result<()> {
         ensure!(out.status.success(), "{args:?}: {}", String::from_utf8_lossy(&out.stderr));
         Ok(())
     };
-    // As docs/operations.md says it.
+    // Follows the documented procedure.
     until("the members answer", PATIENCE, || async { etcdctl(&["endpoint", "health"]) }).await?;
     etcdctl(&["user", "add", "root:of-all"])?;
     etcdctl(&["user", "add", "tidegate:of-one"])?;
@@ -237,10 +238,10 @@ async fn a_guarded_etcd_wants_certificate_and_password() -> Result<()> {
         other => anyhow::bail!("{other:?}"),
     };
     let (plain, _) = reason(&place)?;
-    ensure!(plain == Reason::Unreachable, "plain text was taken: {plain:?}");
+    ensure!(plain == Reason::Unreachable, "plaintext was accepted: {plain:?}");
     place.access = Access { ca: Some(guard.ca.clone()), ..Access::default() };
     let (unknown, _) = reason(&place)?;
-    ensure!(unknown == Reason::Unreachable, "no certificate was asked for: {unknown:?}");
+    ensure!(unknown == Reason::Unreachable, "no client certificate was required: {unknown:?}");
     place.access.certificate = Some(guard.certificate.clone());
     place.access.key = Some(guard.key.clone());
     place.access.user = Some(private(&dir.path().join("wrong"), "tidegate:of-none")?);
@@ -253,14 +254,14 @@ async fn a_guarded_etcd_wants_certificate_and_password() -> Result<()> {
     let mut watch = store.watch("", 1)?;
     ensure!(watch.next().await?.changes.len() == 1);
 
-    // Another prefix is not this user's.
+    // This user has no access to another prefix.
     place.prefix = "/prod/other".to_owned();
     let (denied, why) = reason(&place)?;
     ensure!(denied == Reason::Denied && why.contains("permission denied"), "{denied:?} {why}");
     Ok(())
 }
 
-/// Prints p50 and p99 of one commit as the controller makes it, in turns, on both stores.
+/// Prints p50 and p99 latency of a controller-style commit, alternating between the two stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_commit_takes_on_etcd_and_embedded() -> Result<()> {
     const ROUNDS: usize = 300;

@@ -1,4 +1,4 @@
-//! Members of a real etcd die, stand still, forget and come back under a store.
+//! Tests the store while members of a real etcd are killed, paused, compacted and restarted.
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
@@ -11,24 +11,24 @@ use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Process, Remote, until};
 use tidegate_store::{Changed, Clock, Condition, Held, Op, Reason, Store, StoreError, Txn, WatchEnd};
 
-/// What a writer did.
+/// Results of a writer.
 #[derive(Debug, Default)]
 struct Written {
-    /// Numbers that were acknowledged, or found after a doubt.
+    /// Numbers that were acknowledged, or found after an unknown outcome.
     kept: BTreeSet<u64>,
     doubts: u64,
     longest: Duration,
 }
 
-/// Writes number after number until told to stop. After a doubt it reads, and writes again only what is not there: what the
-/// trait promises makes that safe.
+/// Writes consecutive numbers until stopped. After an unknown outcome it reads, and rewrites only if the key is absent,
+/// which the trait guarantees is safe.
 fn write_on(store: &dyn Store, stop: &AtomicBool) -> Result<Written> {
     let mut done = Written::default();
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {
         let key = format!("n/{number}");
         let started = Instant::now();
-        // `count` is written without a condition: its version tells how many writes there were in truth.
+        // `count` is written unconditionally, so its version is the true number of writes.
         let result = store.txn(Txn::of(vec![Op::put(key.as_str(), ""), Op::put("count", "")]));
         done.longest = done.longest.max(started.elapsed());
         match result {
@@ -61,7 +61,7 @@ fn nothing_lost_nothing_twice(store: &dyn Store, written: &Written) -> Result<()
     ensure!(there == written.kept, "kept {} and found {}", written.kept.len(), there.len());
     let count = store.get("count")?.context("the count")?.version;
     ensure!(count == there.len() as u64, "{} numbers by {count} writes", there.len());
-    println!("{} writes, {} in doubt, the longest took {:?}", count, written.doubts, written.longest);
+    println!("{} writes, {} with unknown outcome, the longest took {:?}", count, written.doubts, written.longest);
     Ok(())
 }
 
@@ -96,7 +96,7 @@ async fn a_member_that_stands_still_is_left_and_what_lay_in_it_never_happens() -
     let Some(remote) = Remote::start().await? else { return Ok(()) };
     let store = remote.open("/still")?;
     store.txn(Txn::of(vec![Op::put("a", "1")]))?;
-    // The store speaks to the first member of the list as long as it answers.
+    // The store uses the first listed member as long as it responds.
     remote.etcd.freeze(0);
     let started = Instant::now();
     let late = std::thread::scope(|scope| {
@@ -109,12 +109,12 @@ async fn a_member_that_stands_still_is_left_and_what_lay_in_it_never_happens() -
             bail!("{late:?}")
         };
     }
-    // If it led, the others choose another leader first.
+    // If it was the leader, the others must elect a new one first.
     let kept = until("the others answer", PATIENCE, || async { Ok(store.range("late/")?.1) }).await?;
-    ensure!(kept.is_empty(), "they were not kept when it was asked for");
+    ensure!(kept.is_empty(), "timed-out writes were visible on the first read");
     ensure!(started.elapsed() < Duration::from_secs(12), "another member answered after {:?}", started.elapsed());
     remote.etcd.thaw(0);
-    // What the member finds in its sockets comes first, then this.
+    // The member processes the requests queued in its sockets before this one.
     let itself = remote.client(0).await?;
     until("the member is there again", PATIENCE, || {
         let mut itself = itself.clone();
@@ -122,7 +122,7 @@ async fn a_member_that_stands_still_is_left_and_what_lay_in_it_never_happens() -
     })
     .await?;
     let (_, late) = store.range("late/")?;
-    ensure!(late.is_empty(), "{} writes that were given up came to be", late.len());
+    ensure!(late.is_empty(), "{} abandoned writes were applied", late.len());
     Ok(())
 }
 
@@ -137,7 +137,7 @@ async fn a_watch_outlives_its_member_and_is_told_of_a_compaction_that_passed_it(
     let leader = remote.etcd.leader().await?;
     let follower = (leader + 1) % 3;
     let writer = remote.open_at("/watch", leader)?;
-    // With a follower that stands still the others go on at once.
+    // Pausing a follower does not delay the other members.
     let reader = remote.open_at("/watch", follower)?;
     let first = write(&*writer, 1)?[0];
     let mut watch = reader.watch("", first)?;
@@ -165,7 +165,7 @@ async fn a_watch_outlives_its_member_and_is_told_of_a_compaction_that_passed_it(
     let mut resumed = reader.watch("", at + 1)?;
     let next = write(&*writer, 1)?[0];
     ensure!(resumed.next().await?.revision == next);
-    // The first watch has moved to another member and heard everything: no compaction disturbs it.
+    // The first watch moved to another member and saw every revision, so the compaction does not affect it.
     for revision in [seen].into_iter().chain(away).chain([next]) {
         let heard = tokio::time::timeout(PATIENCE, watch.next()).await??;
         ensure!(heard.revision == revision, "{} for {revision}", heard.revision);
@@ -189,7 +189,7 @@ async fn all_members_end_and_everything_goes_on_when_they_are_back() -> Result<(
     };
     remote.etcd.kill(0).await;
     remote.etcd.kill(1).await;
-    until("one of three says that it is alone", PATIENCE, || async {
+    until("the last member reports no quorum", PATIENCE, || async {
         let reason = reason()?;
         ensure!(reason == Reason::NoQuorum, "{reason:?}");
         Ok(())
@@ -199,12 +199,12 @@ async fn all_members_end_and_everything_goes_on_when_they_are_back() -> Result<(
     let started = Instant::now();
     ensure!(reason()? == Reason::Unreachable);
     let refused = store.txn(Txn::of(vec![Op::put("a", "")])).err();
-    ensure!(refused.is_some_and(|e| e.changed() == Changed::No && e.retry()), "it was surely not kept");
+    ensure!(refused.is_some_and(|e| e.changed() == Changed::No && e.retry()), "the write must be reported as definitely not applied");
     ensure!(started.elapsed() < Duration::from_secs(12), "a call hung: {:?}", started.elapsed());
 
     (0..3).try_for_each(|i| remote.etcd.start(i))?;
-    let after = until("writes are kept again", PATIENCE, || async { write(&*store, 1) }).await?;
-    // Writes in doubt before it may have been kept, and are heard first.
+    let after = until("writes succeed again", PATIENCE, || async { write(&*store, 1) }).await?;
+    // Earlier writes with an unknown outcome may have been applied, and arrive first.
     let mut heard = 0;
     while heard < after[0] {
         heard = tokio::time::timeout(PATIENCE, watch.next()).await.context("the watch goes on by itself")??.revision;
@@ -224,11 +224,11 @@ async fn a_member_that_is_away_at_the_start_is_not_missed() -> Result<()> {
     ensure!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
     remote.etcd.start(0)?;
     remote.etcd.kill(1).await;
-    until("it is there when another goes", PATIENCE, || async { write(&*store, 1) }).await?;
+    until("the late member provides quorum when another stops", PATIENCE, || async { write(&*store, 1) }).await?;
     Ok(())
 }
 
-/// The clock that leases want: it goes on while the machine sleeps.
+/// The clock required for leases, which keeps running during suspend.
 fn boot_time() -> Clock {
     Arc::new(|| {
         let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).expect("a clock");
@@ -237,7 +237,7 @@ fn boot_time() -> Clock {
 }
 
 const TTL: Millis = Millis(4_000);
-/// Where the holder of another process finds its etcd.
+/// Environment variable that passes the etcd URL to the holder subprocess.
 const HOLDER: &str = "TIDEGATE_E2E_HOLDER";
 
 pub(crate) fn take_office(store: &Arc<tidegate_store_etcd::Etcd>) -> Result<Option<Held>> {
@@ -250,12 +250,12 @@ pub(crate) fn take_office(store: &Arc<tidegate_store_etcd::Etcd>) -> Result<Opti
     Ok(taken.then_some(held))
 }
 
-/// What the other process does until it is killed: it takes the office, and its main thread does nothing for it.
+/// Body of the holder subprocess. It takes the lock and then leaves renewal to the background until it is killed.
 #[test]
 fn holder() -> Result<()> {
     let Ok(place) = std::env::var(HOLDER) else { return Ok(()) };
     let store = Arc::new(tidegate_store_etcd::Etcd::open(place.parse::<tidegate_store_etcd::Place>()?)?);
-    let held = take_office(&store)?.context("nobody else is there")?;
+    let held = take_office(&store)?.context("the lock is already held")?;
     while held.lives() {
         std::thread::park_timeout(Duration::from_millis(100));
     }
@@ -270,33 +270,33 @@ async fn a_busy_holder_keeps_its_lease_and_a_stopped_process_loses_it() -> Resul
     let args = ["etcd_faults::holder", "--exact", "--nocapture"].map(str::to_owned);
     let env = [(HOLDER.to_owned(), remote.etcd.place("/lease"))];
     let mut holder = Process::start_with(&std::env::current_exe()?, &args, &env, &log)?;
-    let taken = until("the office is taken", PATIENCE, || async { store.get("office")?.context("nobody") }).await?;
-    // Three times its lease, and a busy holder.
+    let taken = until("the lock is taken", PATIENCE, || async { store.get("office")?.context("nobody") }).await?;
+    // The busy holder keeps the lock for three times its TTL.
     let end = Instant::now() + Duration::from_millis(3 * TTL.0);
     while Instant::now() < end {
         ensure!(store.get("office")?.is_some_and(|row| row.created == taken.created), "{}", holder.printed());
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    ensure!(take_office(&store)?.is_none(), "two in one office");
+    ensure!(take_office(&store)?.is_none(), "two holders of one lock");
     holder.signal(Signal::SIGSTOP)?;
     let stopped = Instant::now();
-    let held = until("the office is free", PATIENCE, || async { take_office(&store)?.context("taken") }).await?;
+    let held = until("the lock is free", PATIENCE, || async { take_office(&store)?.context("taken") }).await?;
     let after = stopped.elapsed();
-    println!("free {after:?} after the holder stood still, with a lease of {TTL}");
-    ensure!(after > Duration::from_millis(TTL.0 / 2), "its last sign of life was no older than a third of its lease");
+    println!("free {after:?} after the holder was paused, with a lease of {TTL}");
+    ensure!(after > Duration::from_millis(TTL.0 / 2), "the last renewal was at most a third of the TTL ago");
     holder.signal(Signal::SIGCONT)?;
-    ensure!(!holder.end(PATIENCE).await?.success() && holder.printed().contains("lost its lease"), "it knows at once");
+    ensure!(!holder.end(PATIENCE).await?.success() && holder.printed().contains("lost its lease"), "the holder notices the loss immediately");
     held.release()?;
-    ensure!(store.get("office")?.is_none(), "who goes leaves the office free");
+    ensure!(store.get("office")?.is_none(), "releasing frees the lock");
     Ok(())
 }
 
-/// The only member that the holder knows leads, stands still for so long, and believes afterwards that it still leads: whether the
-/// office became free.
+/// Pauses the etcd leader, the only member the holder knows, for `still` ms. It briefly acts as leader after resuming.
+/// Returns whether the lock became free.
 async fn freed(remote: &Remote, still: u64) -> Result<bool> {
     let leader = remote.etcd.leader().await?;
     let holder = remote.open_alone("/office", leader)?;
-    let held = until("the office is taken", PATIENCE, || async { take_office(&holder)?.context("taken") }).await?;
+    let held = until("the lock is taken", PATIENCE, || async { take_office(&holder)?.context("taken") }).await?;
     let other = remote.open_at("/office", (leader + 1) % 3)?;
     remote.etcd.freeze(leader);
     let started = Instant::now();
@@ -306,17 +306,17 @@ async fn freed(remote: &Remote, still: u64) -> Result<bool> {
             remote.etcd.thaw(leader);
             frozen = false;
         }
-        // Asked in this order: what lives after the office was seen free lived when it was free.
+        // Order matters: a lease that is alive after the lock was seen free was also alive while it was free.
         free = matches!(other.get("office"), Ok(None));
         ensure!(
             !free || !held.lives(),
-            "after {:?} the office is free, and its holder does not know",
+            "after {:?} the lock is free, but its holder has not noticed",
             started.elapsed()
         );
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     remote.etcd.thaw(leader);
-    println!("still for {still} ms: free {free} after {:?}", started.elapsed());
+    println!("paused for {still} ms: free {free} after {:?}", started.elapsed());
     Ok(free)
 }
 
@@ -325,13 +325,13 @@ async fn nobody_is_let_in_before_the_holder_takes_its_lease_as_lost() -> Result<
     let Some(remote) = Remote::start().await? else { return Ok(()) };
     for (still, lost) in [(800, false), (1_600, false), (12_000, true)] {
         let mut free = freed(&remote, still).await?;
-        // A busy machine may stand still for longer than it was told to. Nobody is let in too early by that.
+        // A busy host may pause for longer than intended, which never grants the lock too early.
         for _ in 0..2 {
             if free != lost {
                 free = freed(&remote, still).await?;
             }
         }
-        ensure!(free == lost, "a leader that stood still for {still} ms, three times: free is {free}");
+        ensure!(free == lost, "leader paused for {still} ms, three times: free is {free}");
     }
     Ok(())
 }

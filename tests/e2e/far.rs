@@ -1,5 +1,5 @@
-//! The whole cast over links that are as late as the shipped, invented matrix says, with 1 % of the UDP packets lost:
-//! nothing is accused for being far, and a dead provider is seen and left within bounds that follow from the matrix.
+//! Runs the whole deployment with latency from the shipped synthetic matrix and 1% UDP loss. Distance must cause no
+//! false positives, and a failed provider must be detected and evacuated within bounds derived from the matrix.
 
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
@@ -20,13 +20,13 @@ fn farthest(path: &Path) -> Result<i64> {
 
 const TUN: &str = "/dev/net/tun";
 
-/// What this machine lacks for the test.
+/// The prerequisite that this host lacks, if any.
 fn want(envoy: bool, root: bool, tun: &Path) -> Option<&'static str> {
-    // No setup brings a device or a right.
+    // No setup step can provide a device or a privilege.
     match (envoy, root, tun.exists()) {
         (false, ..) => Some(NO_ENVOY),
-        (_, false, _) => Some("late links need root"),
-        (.., false) => Some("late links need /dev/net/tun: `modprobe tun`, or give the container the device"),
+        (_, false, _) => Some("link emulation needs root"),
+        (.., false) => Some("link emulation needs /dev/net/tun: `modprobe tun`, or give the container the device"),
         (true, true, true) => None,
     }
 }
@@ -49,29 +49,30 @@ async fn nothing_is_accused_for_being_far_and_a_dead_provider_is_left() -> Resul
     }
     let _machine = alone().await;
     let dir = tempfile::tempdir()?;
-    // Every packet passes one unoptimized thread. What is judged here are probes and gossip, not the load.
+    // Use a low rate, because every packet passes through one unoptimised thread. This tests probes and gossip, not
+    // load.
     let args = ["--links", MATRIX, "--rate", "60", "--loss", "1", "--story", "far-places"];
     let (said, _) = played::demo(&args, dir.path(), LIMIT).await?;
     ensure!(said["network"] == "namespaces with late links", "{said:#}");
-    let story = said["stories"].as_array().and_then(|s| s.first()).context("no story")?;
+    let story = said["stories"].as_array().and_then(|s| s.first()).context("no scenario")?;
     ensure!(story["broken"] == serde_json::json!([]) && story["skipped"].is_null(), "{story:#}");
-    // The story's own claims: 30 s in which no probe failed, nothing was accused and no member was called lost; after
-    // the death nothing but the dead was. They must have been made at all.
+    // Check that the scenario actually made its assertions: 30 s without a failed probe, verdict or lost member, and no
+    // false positives after the outage.
     let marks = std::fs::read_to_string(dir.path().join("runs/marks.jsonl"))?;
-    for claim in ["none failed", "nothing is accused while all is well", "no member that lives is called lost"] {
-        ensure!(marks.contains(claim), "the story does not claim that {claim}");
+    for claim in ["none failed", "nothing is marked unhealthy while everything is up", "no live member is reported lost"] {
+        ensure!(marks.contains(claim), "the scenario did not assert that {claim}");
     }
     let far = farthest(Path::new(MATRIX))?;
-    ensure!(far >= 200, "the matrix holds nothing that is far");
-    // Two probes, 500 ms apart at most, whose refusals come a round trip late; a probe period of doubt before a mass
-    // loss; a report three hops long. The rest is for a busy machine.
+    ensure!(far >= 200, "the matrix has no long round trip");
+    // Two probes at most 500 ms apart, each refused after a round trip; one probe period of mass-failure hold; and
+    // three gossip hops. The rest is slack for a busy host.
     let verdict_within = 3 * 500 + far + 3 * far / 2 + 500;
-    // A plan is one way to an edge, its acknowledgement another.
+    // Add the plan's trip to an edge and the acknowledgement's trip back.
     let acked_within = verdict_within + 2 * far + 500;
     let ms = |name: &str| story[name].as_i64().with_context(|| format!("{name} is not there: {story:#}"));
     let (verdict, acked) = (ms("fault_to_verdict_ms")?, ms("fault_to_all_acked_ms")?);
     eprintln!("verdict {verdict} ms of {verdict_within}, all acked {acked} ms of {acked_within}");
-    ensure!(verdict <= verdict_within, "verdict after {verdict} ms, {verdict_within} were to be enough");
-    ensure!(acked <= acked_within, "all acked after {acked} ms, {acked_within} were to be enough");
+    ensure!(verdict <= verdict_within, "verdict after {verdict} ms, expected at most {verdict_within}");
+    ensure!(acked <= acked_within, "all acked after {acked} ms, expected at most {acked_within}");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! kill -9 of every program at a random moment under load: what is lost is what was in flight at a killed proxy.
+//! Sends SIGKILL to every program at a random moment under load. Only requests in flight at a killed proxy may be lost.
 
 use anyhow::{Result, ensure};
 use std::time::Duration;
@@ -110,15 +110,15 @@ async fn a_server_killed_while_it_writes_has_the_old_or_the_new_state() -> Resul
         stand.restart_server()?;
         let status = until("the server is back", PATIENCE, || stand.status()).await?;
         let now = !status.drains.is_empty();
-        eprintln!("round {round}: killed after {delay:?}, said yes: {said_yes}, drained: {now}");
-        ensure!(!said_yes || now != drained, "round {round}: what was promised is lost: {status:?}");
+        eprintln!("round {round}: killed after {delay:?}, acknowledged: {said_yes}, drained: {now}");
+        ensure!(!said_yes || now != drained, "round {round}: an acknowledged intent was lost: {status:?}");
         ensure!(status.drains.len() <= 1 && status.generation >= generation, "round {round}: {status:?}");
         unsure += u32::from(!said_yes);
         drained = now;
         stand.whole().await?;
         stand.records_hold()?;
     }
-    eprintln!("{unsure} of 8 wishes had no answer");
+    eprintln!("{unsure} of 8 requests got no response");
     Ok(())
 }
 
@@ -129,7 +129,7 @@ async fn a_server_killed_in_an_outage_ends_it_after_its_return() -> Result<()> {
     let edge = stand.edge().await?;
     let (before, generation) = (stand.splits().await?, stand.status().await?.generation);
     stand.one.clear();
-    // The verdict comes after 0.5 to 1 s: before it, while it is written, or after it.
+    // The verdict comes after 0.5 to 1 s, so the kill lands before, during or after its write.
     let delay = Duration::from_millis(chance.below(1_200));
     tokio::time::sleep(delay).await;
     stand.server.kill_nine()?;
@@ -138,7 +138,7 @@ async fn a_server_killed_in_an_outage_ends_it_after_its_return() -> Result<()> {
     let moved = after.splits != before.splits;
     eprintln!("killed after {delay:?}; the move was {}", if moved { "on record" } else { "not yet on record" });
     ensure!(after.generation >= generation && (!moved || after.generation > generation), "{after:?}");
-    until("the traffic is gone from the dead place", PATIENCE, || async {
+    until("traffic has left the failed region", PATIENCE, || async {
         ensure!(stand.share("one/a").await? == 0);
         let status = stand.status().await?;
         ensure!(status.edges == 1 && status.edges_acked == 1, "{status:?}");
@@ -160,7 +160,7 @@ async fn a_server_killed_in_an_outage_ends_it_after_its_return() -> Result<()> {
     stand.records_hold()
 }
 
-/// Runs `tidegate` without standing in the way of the kill; whether it said that the wish was taken.
+/// Runs `tidegate` asynchronously so that the kill can race with it. Returns whether the command succeeded.
 async fn ask(token: &std::path::Path, api: std::net::SocketAddr, wish: &[&str]) -> Result<bool> {
     let out = tokio::process::Command::new(tidegate_e2e::program("tidegate")?)
         .args(wish)

@@ -1,31 +1,29 @@
-//! Whether what clients saw of one key can have happened in some order: the history of compare-and-sets and reads, judged by an
-//! algorithm of Wing, Gong and Lowe.
-//!
-//! Owns the rules of a key, and the recording. Refuses to know what lies under the store.
+//! Linearizability checker for compare-and-set and read histories on a single key, using the Wing-Gong-Lowe algorithm.
+//! It is independent of the store's backend.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use todc_utils::{Action, History, Specification, WGLChecker};
 
-/// What stands behind a key: nothing, or a number that is written once only.
+/// A key's value: absent, or a number that is written only once.
 pub(crate) type Value = Option<u64>;
 
-/// What became of a call.
+/// Result of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Done {
-    /// It was asked; how it ended stands with its answer.
+    /// The call was issued. Its result is recorded with the response.
     Asked,
-    /// It read this.
+    /// A read that returned this value.
     Read(Value),
-    /// It wanted to put the second in the place of the first, and did or did not.
+    /// A compare-and-set from the first value to the second, and whether it succeeded.
     Swap(Value, u64, bool),
-    /// The same without an answer: it happened, or it did not.
+    /// A compare-and-set with an unknown outcome.
     Perhaps(Value, u64),
-    /// It surely did nothing.
+    /// The call definitely had no effect.
     Nothing,
 }
 
-/// A key by what it may hold: after a lost answer that is more than one value, until somebody reads.
+/// Models a key as the set of values it may hold. After a lost response there are several, until the next read.
 struct Key;
 impl Specification for Key {
     type State = BTreeSet<Value>;
@@ -51,7 +49,7 @@ impl Specification for Key {
     }
 }
 
-/// Calls and answers of one key in the order in which they were seen, each with the process whose it is.
+/// One key's calls and responses in observed order, each with its process.
 pub(crate) type Seen = Vec<(usize, Action<Done>)>;
 
 /// The calls of all clients, by key.
@@ -63,11 +61,11 @@ impl Record {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.entry(key.to_owned()).or_default().push((process, action));
     }
-    /// Before the question leaves.
+    /// Records a call. Must precede sending it.
     pub(crate) fn ask(&self, key: &str, process: usize) {
         self.note(key, process, Action::Call(Done::Asked));
     }
-    /// After the answer has come, or can no longer change anything.
+    /// Records a result, once the response has arrived or the call can no longer take effect.
     pub(crate) fn tell(&self, key: &str, process: usize, done: Done) {
         self.note(key, process, Action::Response(done));
     }
@@ -76,13 +74,13 @@ impl Record {
     }
 }
 
-/// Whether there is an order in which each call happened at one moment between its question and its answer.
+/// Whether there is an order in which each call takes effect at one instant between its invocation and its response.
 pub(crate) fn holds(seen: &Seen) -> bool {
     seen.is_empty() || WGLChecker::<Key>::is_linearizable(History::from_actions(seen.clone()))
 }
 
-/// The same history with an acknowledged write forgotten of which somebody read: as a store would answer that lost it. None: there is no
-/// such write.
+/// Mutates the history to drop an acknowledged write that was later read, as if the store had lost it. Returns `None`
+/// if there is no such write.
 pub(crate) fn with_a_lost_write(seen: &Seen) -> Option<Seen> {
     let told = |value: u64| seen.iter().any(|(_, a)| *a == Action::Response(Done::Read(Some(value))));
     let lost = |(_, a): &(usize, Action<Done>)| matches!(a, Action::Response(Done::Swap(_, to, true)) if told(*to));
@@ -92,7 +90,7 @@ pub(crate) fn with_a_lost_write(seen: &Seen) -> Option<Seen> {
     Some(broken)
 }
 
-/// The same history with one read that was answered out of the past: by a member that leads no longer and does not know it.
+/// Mutates the history so that one read returns a stale value, as a deposed leader might.
 pub(crate) fn with_a_stale_read(seen: &Seen) -> Option<Seen> {
     let reads = seen.iter().enumerate().filter_map(|(at, (_, a))| match a {
         Action::Response(Done::Read(value)) => Some((at, *value)),
@@ -119,14 +117,14 @@ fn what_cannot_have_happened_is_told() {
         (vec![first, Swap(Some(1), 2, false)], false),
         (vec![first, Perhaps(Some(1), 2), Read(Some(2)), Read(Some(2))], true),
         (vec![first, Perhaps(Some(1), 2), Read(Some(1)), Read(Some(1))], true),
-        // What a read did not show never comes to be, and what it showed stays.
+        // A write that a read did not show never takes effect, and one that it showed stays.
         (vec![first, Perhaps(Some(1), 2), Read(Some(1)), Read(Some(2))], false),
         (vec![first, Perhaps(Some(1), 2), Read(Some(2)), Read(Some(1))], false),
         (vec![first, Nothing, Read(Some(1))], true),
     ] {
         assert_eq!(holds(&row(&all)), expected, "{all:?}");
     }
-    // Two at once may have happened in either order, but not in both.
+    // Two concurrent calls may take effect in either order, but not in both.
     let both = |reads: [u64; 2]| -> Seen {
         let mut seen = one(0, first).to_vec();
         seen.extend([(1, Call(Asked)), (2, Call(Asked))]);

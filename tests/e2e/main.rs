@@ -1,4 +1,4 @@
-//! The whole system with real parts: real processes, a real Envoy, real kills.
+//! End-to-end tests with real processes, a real Envoy and real kills.
 
 mod backup;
 mod clocks;

@@ -1,4 +1,4 @@
-//! What is shown to Prometheus during an outage, and the alert rules that read it.
+//! Metrics exposed during an outage, and the alert rules that use them.
 
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ fn rules(name: &str) -> Result<PathBuf> {
     Ok(root.join("deploy/prometheus").canonicalize()?.join(name))
 }
 
-/// Every word of the rules' expressions that begins like a metric of ours.
+/// All Tidegate metric names that the rules mention.
 fn asked_for() -> Result<BTreeSet<String>> {
     let text = std::fs::read_to_string(rules("alerts.yml")?)?;
     let words = text
@@ -21,7 +21,7 @@ fn asked_for() -> Result<BTreeSet<String>> {
         .filter(|w| w.starts_with("tidegate_"))
         .map(str::to_owned);
     let found: BTreeSet<String> = words.collect();
-    ensure!(found.len() > 10, "the rules ask for {found:?} only");
+    ensure!(found.len() > 10, "the rules only use {found:?}");
     Ok(found)
 }
 
@@ -31,11 +31,11 @@ async fn page(address: SocketAddr) -> Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_metric_of_the_alert_rules_is_there_during_an_outage() -> Result<()> {
-    // With certificates, which have metrics of their own.
+    // Use TLS, because certificates have their own metrics.
     let mut stand = Stand::by_tls().await?;
     let edge = stand.edge().await?;
     let noise = UdpSocket::bind("127.0.0.1:0")?;
-    // All places die: beside the regions' verdicts that raises an alarm.
+    // Losing all regions raises an alarm in addition to the verdicts.
     stand.one.clear();
     stand.two.clear();
     let shown = until("both regions are shown as down, with an alarm", PATIENCE, || async {
@@ -57,7 +57,7 @@ async fn every_metric_of_the_alert_rules_is_there_during_an_outage() -> Result<(
     let of_clusters = ["tidegate_cluster_api_age_milliseconds", "tidegate_workload_problems"];
     let is_shown = |name: &str| names.contains(name) || of_clusters.contains(&name);
     let missing: Vec<String> = asked_for()?.into_iter().filter(|name| !is_shown(name)).collect();
-    ensure!(missing.is_empty(), "the rules ask for what nobody shows: {missing:?}; there are {names:?}");
+    ensure!(missing.is_empty(), "the rules use metrics that nothing exports: {missing:?}; exported: {names:?}");
     Ok(())
 }
 
@@ -67,7 +67,7 @@ fn the_alert_rules_pass_promtool() -> Result<()> {
         let out = match Command::new("promtool").args([verb, "rules"]).arg(rules(file)?).output() {
             Ok(out) => out,
             Err(_) if !real_parts_required() => {
-                eprintln!("skipped: no promtool here; `cargo xtask test` brings it");
+                eprintln!("skipped: promtool not found; `cargo xtask test` installs it");
                 return Ok(());
             }
             Err(error) => bail!("promtool: {error}: run `cargo xtask setup`"),

@@ -1,4 +1,5 @@
-//! One endpoint that fails its requests while its health path answers: a real Envoy and our edge find it, and it alone is left.
+//! One endpoint fails requests while passing health checks. A real Envoy and our edge detect it, and only that endpoint
+//! is removed.
 
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
@@ -12,14 +13,14 @@ async fn one_lying_endpoint_is_left_and_its_place_stays() -> Result<()> {
     let edge = stand.edge().await?;
     let loads = [Load::start(stand.at.listener)?, Load::start(edge.listener)?];
     let before = stand.splits().await?;
-    until("every endpoint of the place serves", PATIENCE, || async {
+    until("every endpoint of the region serves", PATIENCE, || async {
         ensure!(stand.one.iter().all(|b| b.count() >= 50));
         Ok(())
     })
     .await?;
     stand.one[0].lie();
     let began = Instant::now();
-    until("the endpoint is found and left", PATIENCE, || async {
+    until("the endpoint is detected and removed", PATIENCE, || async {
         let found = stand.verdict("endpoint", "shop-a-0").await?;
         ensure!(found == "down" || found == "degraded", "{found}");
         let status = stand.status().await?;
@@ -36,15 +37,15 @@ async fn one_lying_endpoint_is_left_and_its_place_stays() -> Result<()> {
         Ok(())
     })
     .await?;
-    // What was under way when the last edge took the assignment.
-    ensure!(stand.one[0].count() <= count + 5, "{} requests after it was left", stand.one[0].count() - count);
-    ensure!(stand.splits().await?.splits == before.splits, "the place lost weight");
+    // Allow for requests in flight when the last edge applied the assignment.
+    ensure!(stand.one[0].count() <= count + 5, "{} requests after it was removed", stand.one[0].count() - count);
+    ensure!(stand.splits().await?.splits == before.splits, "the region lost weight");
     ensure!(stand.verdict("region", "one/a").await? == "healthy");
     let told = stand.tidegate(&["verdicts", "--all"])?;
     ensure!(told.contains("endpoint shop-a-0 is"), "{told}");
     for load in loads {
         let (sent, failed) = load.end().await?;
-        eprintln!("left after {} ms; {failed} of {sent} GETs failed", took.as_millis());
+        eprintln!("removed after {} ms; {failed} of {sent} GETs failed", took.as_millis());
         ensure!(failed * 100 <= sent, "{failed} of {sent} failed");
     }
     ensure!(took < Duration::from_secs(10), "{took:?}");

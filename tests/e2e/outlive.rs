@@ -1,5 +1,5 @@
-//! Three servers and three members of an etcd, one of each in every provider: the cloud of the driving server dies, and all
-//! are renewed. The stories hold, and their files alone give the same summary.
+//! With one server and one etcd member per provider, the leader's provider fails and then everything is upgraded. The
+//! scenarios' invariants must hold, and their raw files must reproduce the summary.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -17,21 +17,21 @@ async fn a_control_plane_outlives_its_cloud_and_its_upgrade() -> Result<()> {
     }
     let _machine = alone().await;
     let dir = tempfile::tempdir()?;
-    // Connections can be refused everywhere, packets dropped only by root.
+    // Refusing connections works without root; dropping packets does not.
     let stories = ["--story", "server-in-dead-cloud", "--way", "refused", "--story", "rolling-upgrade"];
     let (said, _) = played::demo(&stories, dir.path(), LIMIT).await?;
     let again = played::verify(dir.path()).await?;
-    ensure!(said == again, "the files say another thing:\n{said:#}\n{again:#}");
+    ensure!(said == again, "the raw files give another summary:\n{said:#}\n{again:#}");
     let story = |name: &str| -> Result<&Value> {
         let found = said["stories"].as_array().and_then(|all| all.iter().find(|s| s["name"] == name));
-        let story = found.with_context(|| format!("{name} was not played: {said:#}"))?;
+        let story = found.with_context(|| format!("{name} did not run: {said:#}"))?;
         ensure!(story["broken"] == json!([]) && story["skipped"].is_null(), "{story:#}");
         Ok(story)
     };
     let dead = story("server-in-dead-cloud")?;
     let ms = |value: &Value| value.as_i64().with_context(|| format!("no time in {dead:#}"));
     let (takeover, acked) = (ms(&dead["servers"]["takeover_ms"])?, ms(&dead["fault_to_all_acked_ms"])?);
-    eprintln!("another server drove after {takeover} ms, all had acknowledged after {acked} ms");
+    eprintln!("another server took over after {takeover} ms, all had acknowledged after {acked} ms");
     ensure!(dead["servers"]["store_leader_died"] == true && acked <= 8_000, "{dead:#}");
     let renewed = story("rolling-upgrade")?;
     ensure!(renewed["requests"].as_u64() > Some(0), "{renewed:#}");

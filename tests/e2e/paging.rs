@@ -1,5 +1,5 @@
-//! An outage wakes somebody: by a real Prometheus with the shipped rules and a real Alertmanager with the shipped routes, and by
-//! the server's own word where Prometheus is gone.
+//! An outage pages the on-call, both through a real Prometheus and Alertmanager with the shipped configuration, and
+//! directly from the server when Prometheus is down.
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -9,7 +9,7 @@ use tidegate_api::Checks;
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Backend, OnCall, Stand, until};
 
-/// The check of the Alertmanagers: grade and what was found.
+/// Returns the grade and finding of the Alertmanager check.
 async fn check(stand: &Stand) -> Result<(String, String)> {
     let checks: Checks = serde_json::from_str(&stand.get("/v1/checks").await?)?;
     let line = checks.checks.into_iter().find(|c| c.name == "alerts reach the Alertmanagers");
@@ -29,12 +29,12 @@ fn named(alert: &Value, name: &str) -> bool {
     alert["labels"]["alertname"] == name
 }
 
-/// Waits for the alert of a dead provider with this label, and for its runbook.
+/// Waits for the provider-down alert that has the label `by`, and checks its runbook.
 async fn woken(on_call: &OnCall, by: &str) -> Result<()> {
-    let alert = until(&format!("somebody is woken, by {by}"), PATIENCE, || async {
+    let alert = until(&format!("the on-call is paged by {by}"), PATIENCE, || async {
         let told = on_call.told("/on-call");
         let found = told.iter().find(|a| named(a, "TidegateProviderDown") && a["labels"][by].is_string());
-        found.cloned().with_context(|| format!("told: {told:?}"))
+        found.cloned().with_context(|| format!("received: {told:?}"))
     })
     .await?;
     ensure!(alert["labels"]["provider"] == "one" && alert["status"] == "firing", "{alert}");
@@ -62,8 +62,8 @@ async fn an_outage_wakes_somebody_by_both_ways() -> Result<()> {
     let Some(prometheus) = on_call.prometheus(stand.api)? else { return Ok(()) };
     stand.one.clear();
     woken(&on_call, "server").await?;
-    // One message tells of both, so that nobody is woken twice.
-    until("Prometheus says so too, in the same group", PATIENCE, || async {
+    // Both alerts are in one notification, so nobody is paged twice.
+    until("Prometheus fires the alert too, in the same group", PATIENCE, || async {
         let groups = on_call.groups().await?;
         let has = |group: &Value, by: &str| {
             let all = group["alerts"].as_array();
@@ -74,7 +74,7 @@ async fn an_outage_wakes_somebody_by_both_ways() -> Result<()> {
     })
     .await
     .with_context(|| prometheus.printed())?;
-    // The provider's alert stands for its region's.
+    // The provider's alert inhibits its region's.
     let told = on_call.told("/on-call");
     ensure!(told.iter().all(|a| !named(a, "TidegateRegionDown")), "{told:?}");
     Ok(())
@@ -91,7 +91,7 @@ async fn an_alertmanager_that_was_away_is_told_what_stands_and_what_has_ended() 
     on_call.restart().await?;
     woken(&on_call, "server").await?;
     checked(&stand, "ok", "1 of 1").await?;
-    // It hangs while the outage ends.
+    // Alertmanager hangs while the outage ends.
     on_call.alertmanager.signal(Signal::SIGSTOP)?;
     for address in places {
         stand.one.push(Backend::start("one/a", address).await?);
@@ -99,9 +99,9 @@ async fn an_alertmanager_that_was_away_is_told_what_stands_and_what_has_ended() 
     stand.whole().await?;
     checked(&stand, "failed", "timed out").await?;
     on_call.alertmanager.signal(Signal::SIGCONT)?;
-    until("the alert has ended", PATIENCE, || async {
+    until("the alert is resolved", PATIENCE, || async {
         let alerts = on_call.alerts().await?;
-        // What has ended is no longer listed.
+        // Resolved alerts are no longer listed.
         ensure!(alerts.iter().all(|a| !named(a, "TidegateProviderDown")), "{alerts:?}");
         Ok(())
     })

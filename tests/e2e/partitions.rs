@@ -1,5 +1,5 @@
-//! Three members of a real etcd, each in a network of its own: every one is cut off, made to stand still and killed, while clients
-//! compare, set, read and hold leases through the store. What they saw must have an order.
+//! Partitions, pauses and kills each member of a real three-member etcd while clients compare-and-set, read and hold
+//! leases through the store. Their history must be linearizable.
 
 use crate::etcd_faults::take_office;
 use crate::linear::{Done, Record, Seen, Value, holds, with_a_lost_write, with_a_stale_read};
@@ -18,24 +18,24 @@ use tidegate_store_etcd::{Etcd, Place};
 const CLIENTS: usize = 5;
 const CONTENDERS: usize = 3;
 const KEYS: u64 = 6;
-/// Between two calls of a client: the more there are at once, the longer their order is looked for.
+/// Delay between one client's calls. More concurrency makes the linearizability check slower.
 const PACE: Duration = Duration::from_millis(15);
 
-/// What all clients share.
+/// State shared by all clients.
 #[derive(Default)]
 struct Run {
     record: Record,
     stop: AtomicBool,
-    /// Calls that had their answer.
+    /// Calls that got a response.
     answered: AtomicU64,
-    /// Writes whose answer was lost.
+    /// Writes with an unknown outcome.
     doubts: AtomicU64,
-    /// Who holds the office now, as far as he knows, and how often it was taken.
+    /// The client that currently believes it holds the lock, and how often the lock was taken.
     office: Mutex<(Option<Arc<Held>>, u64)>,
 }
 
 impl Run {
-    /// A write's answer was lost, and the office changed hands.
+    /// Whether the faults had an effect: a write's response was lost, and the lock changed hands.
     fn reached(&self) -> bool {
         self.doubts.load(Ordering::Relaxed) > 0 && self.office.lock().unwrap_or_else(PoisonError::into_inner).1 > 3
     }
@@ -62,8 +62,8 @@ impl Run {
         Ok(Some(value))
     }
 
-    /// Puts `to` in the place of `from`. Without an answer it is open until the next read here: what that does not show never comes
-    /// to be, which is what the store promises.
+    /// Compare-and-sets `from` to `to`. With an unknown outcome the call stays open until the next read, since the
+    /// store guarantees that a write not visible to that read never applies.
     fn swap(&self, store: &dyn Store, key: &str, process: usize, (from, to): (Value, u64)) -> Result<()> {
         let stands = from.map_or(Condition::Absent, |value| Condition::Value(value.to_be_bytes().to_vec()));
         self.record.ask(key, process);
@@ -82,7 +82,7 @@ impl Run {
         Ok(())
     }
 
-    /// Reads and sets keys until told to stop.
+    /// Reads and sets keys until stopped.
     fn client(&self, store: &dyn Store, process: usize, mut chance: Chance) -> Result<()> {
         let mut number = 0;
         while self.goes_on() {
@@ -96,17 +96,17 @@ impl Run {
         Ok(())
     }
 
-    /// Takes the office whenever it is free, and holds it for a while.
+    /// Takes the lock whenever it is free, and holds it for a while.
     fn contender(&self, store: &Arc<Etcd>) -> Result<()> {
         let office = || self.office.lock().unwrap_or_else(PoisonError::into_inner);
         while self.goes_on() {
-            // Where the store does not answer a lease that was granted ends by itself.
+            // If the store does not respond, any granted lease simply expires.
             let Ok(Some(held)) = take_office(store) else { continue };
             let held = Arc::new(held);
             {
                 let mut now = office();
                 let other = now.0.as_ref().is_some_and(|other| other.lives());
-                ensure!(!other || !held.lives(), "two hold the office, and both have a lease that lives");
+                ensure!(!other || !held.lives(), "two clients hold the lock, both with a live lease");
                 *now = (Some(Arc::clone(&held)), now.1 + 1);
             }
             for _ in 0..20 {
@@ -116,7 +116,7 @@ impl Run {
             now.0.take_if(|own| Arc::ptr_eq(own, &held));
             drop(now);
             if let Some(held) = Arc::into_inner(held) {
-                // Else it ends by itself.
+                // If this fails, the lease expires.
                 let _ = held.release();
             }
         }
@@ -131,7 +131,7 @@ fn open(etcd: &Apart, first: usize) -> Result<Arc<Etcd>> {
     Ok(Arc::new(Etcd::open(place)?))
 }
 
-/// So many calls are answered from now on.
+/// Waits until `calls` more calls have been answered.
 async fn go_on(run: &Run, calls: u64) -> Result<()> {
     let since = run.answered.load(Ordering::Relaxed);
     until("calls are answered", PATIENCE, || async {
@@ -142,7 +142,7 @@ async fn go_on(run: &Run, calls: u64) -> Result<()> {
     .await
 }
 
-/// Again and again, until they have reached the clients: a write is rarely under way where a member is lost.
+/// Repeats the faults until they affect the clients, since a write is rarely in flight at the moment a member is lost.
 async fn many_faults(etcd: &mut Apart, run: &Run) -> Result<()> {
     for _ in 0..6 {
         faults(etcd, run).await?;
@@ -153,7 +153,7 @@ async fn many_faults(etcd: &mut Apart, run: &Run) -> Result<()> {
     bail!("the faults did not reach the clients")
 }
 
-/// Each member is cut off in both ways, stands still and is killed; the leader too, whoever that is by then.
+/// Partitions each member in both ways, pauses it and kills it. Then does the same to the current leader.
 async fn faults(etcd: &mut Apart, run: &Run) -> Result<()> {
     for i in [0, 1, 2, etcd.leader().await?] {
         for from in [Cut::Members, Cut::Everybody] {
@@ -163,7 +163,7 @@ async fn faults(etcd: &mut Apart, run: &Run) -> Result<()> {
             etcd.leader().await?;
         }
         etcd.freeze(i);
-        go_on(run, 150).await.with_context(|| format!("member {i} stands still"))?;
+        go_on(run, 150).await.with_context(|| format!("member {i} was paused"))?;
         etcd.thaw(i);
         go_on(run, 50).await?;
         etcd.kill(i).await;
@@ -177,7 +177,7 @@ async fn faults(etcd: &mut Apart, run: &Run) -> Result<()> {
 fn judge(all: &BTreeMap<String, Seen>) -> Result<usize> {
     let (mut calls, mut mutations) = (0, 0);
     for (key, seen) in all {
-        ensure!(holds(seen), "what was seen of {key} has no order: {seen:?}");
+        ensure!(holds(seen), "the history of {key} is not linearizable: {seen:?}");
         calls += seen.len() / 2;
         for broken in [with_a_lost_write(seen), with_a_stale_read(seen)].into_iter().flatten() {
             ensure!(!holds(&broken), "a history that was broken on purpose passes");
@@ -217,7 +217,7 @@ async fn whatever_befalls_the_members_what_clients_see_has_an_order() -> Result<
     let (doubts, taken) = (run.doubts.into_inner(), run.office.into_inner().unwrap_or_else(PoisonError::into_inner).1);
     let calls = judge(&run.record.end())?;
     println!(
-        "{calls} calls have an order, {doubts} writes among them without an answer; the office was taken {taken} times"
+        "{calls} calls are linearizable, including {doubts} writes with unknown outcome; the lock was taken {taken} times"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What is refused, with its reason and what would lift it.
+//! Rejected commands state the reason and the remedy.
 
 use anyhow::{Result, ensure};
 use std::fs;
@@ -29,7 +29,7 @@ async fn refusals_name_the_reason_and_the_way_out() -> Result<()> {
     refused(&stand.cli_as("token-wrong", &["status"])?, 1, &["TG-1001"])?;
     fs::set_permissions(stand.file("token-wrong"), std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
     refused(&stand.cli_as("token-wrong", &["status"])?, 2, &["chmod 600"])?;
-    // A drain of everything: the second of two is refused, for the class would have no place left.
+    // Draining the second of two providers is refused, because the class would have no region left.
     stand.tidegate(&["drain", "one", "--reason", "first", "--wait", "--grace", "100ms", "--timeout", "30s"])?;
     refused(&stand.cli(&with(&["drain", "two"]))?, 6, &["TG-2001", "shop/eu"])?;
     stand.tidegate(&["restore", "one", "--reason", "done"])?;
@@ -61,6 +61,6 @@ async fn two_servers_never_share_a_store() -> Result<()> {
     let ended = second.end(PATIENCE).await?;
     ensure!(!ended.success());
     ensure!(second.printed().contains("two servers must not share one store"), "{}", second.printed());
-    ensure!(stand.status().await?.summary == "ok", "the first goes on");
+    ensure!(stand.status().await?.summary == "ok", "the first server is unaffected");
     Ok(())
 }

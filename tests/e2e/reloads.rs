@@ -1,4 +1,5 @@
-//! Reloads that are refused whole: a policy that is broken or fails, a loss without a plan. And one that moves a place to host names.
+//! Reloads that are rejected atomically (a broken or failing policy, an uncovered provider loss), and one that switches
+//! a region to host names.
 
 use anyhow::{Result, ensure};
 use std::fs;
@@ -11,7 +12,7 @@ pub(crate) const POLICY: &str =
     "apiVersion: tidegate/v1\nkind: Policy\nname: residency\nspec:\n  files: [policy/test.rego]\n";
 pub(crate) const ALLOWS: &str = "package tidegate.residency\n\ndecision := {\"allow\": true, \"reason\": \"\"}\n";
 
-/// Rego text, and a word that the refusal must have.
+/// Case name, Rego text, and a fragment that the error must contain.
 const BROKEN: &[(&str, &str, &str)] = &[
     ("does not compile", "package tidegate.residency\n\ndecision := {\"allow\": true", "test.rego"),
     (
@@ -41,12 +42,12 @@ async fn a_broken_policy_is_refused_and_changes_nothing() -> Result<()> {
         ensure!(out.status.code() == Some(4), "{what}: exit {:?}: {said}", out.status.code());
         ensure!(said.contains("TG-2004") && said.contains(word) && said.contains("next:"), "{what}: {said}");
         let now = stand.status().await?;
-        ensure!(now.policy == before.policy && now.fleet == before.fleet, "{what}: it was taken all the same");
+        ensure!(now.policy == before.policy && now.fleet == before.fleet, "{what}: it was applied anyway");
         ensure!(stand.splits().await? == splits, "{what}: traffic moved");
         let check = stand.cli(&["policy", "check", &stand.file("fleet").display().to_string()])?;
         ensure!(check.status.code() == Some(4), "{what}: `policy check` says {check:?}");
     }
-    // One that answers is taken: the refusals above were not for the way it is brought.
+    // A valid policy is accepted, which shows that the errors above were not caused by how it is supplied.
     fs::write(stand.file("fleet/policy/test.rego"), ALLOWS)?;
     let out = reload(&stand, &[])?;
     ensure!(out.status.success(), "{out:?}");
@@ -61,7 +62,7 @@ async fn a_loss_without_a_plan_is_refused_unless_accepted_and_then_listed() -> R
     ensure!(before.unprotected.is_empty(), "{:?}", before.unprotected);
     let path = stand.file("fleet/places.yaml");
     let good = fs::read_to_string(&path)?;
-    // 100 rps of demand, of which a place of 60 rps at 80 % can hold 48: losing the other leaves a gap.
+    // Demand is 100 rps, and a 60 rps region at 80% carries 48, so losing the other region leaves a gap.
     let small = good.replacen(
         "capacity: 1000 rps\n  safeUtilisation: 80 %\n  costPerMillion: $0.30",
         "capacity: 60 rps\n  safeUtilisation: 80 %\n  costPerMillion: $0.30",
@@ -96,7 +97,7 @@ async fn a_place_that_moves_to_host_names_is_never_without_an_address() -> Resul
     let path = stand.file("fleet/service.yaml");
     let (mut text, mut named) = (fs::read_to_string(&path)?, Vec::new());
     for old in &stand.at.one {
-        // `localhost` has an IPv6 address too on most machines, where nobody listens.
+        // On most hosts `localhost` also has an IPv6 address, where nothing listens.
         let new = Backend::start("one/a", (Ipv4Addr::LOCALHOST, 0).into()).await?;
         let from = format!("host: {}, port: {} ", old.ip(), old.port());
         ensure!(text.contains(&from), "`{from}` is not in: {text}");
@@ -114,7 +115,7 @@ async fn a_place_that_moves_to_host_names_is_never_without_an_address() -> Resul
     .await?;
     let log = stand.server.printed();
     ensure!(!log.contains("has no address"), "{log}");
-    // Whoever sends a name that leads nowhere is told so before it is taken.
+    // An unresolvable name is reported before the configuration is applied.
     fs::write(&path, text.replace("host: localhost", "host: no-such-host.invalid"))?;
     let out = reload(&stand, &["--yes-remove", "--dry-run"])?;
     let said = String::from_utf8_lossy(&out.stdout);

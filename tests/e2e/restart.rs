@@ -1,4 +1,4 @@
-//! kill -9 at any time: the store holds what was published, the edges go on, the probers too.
+//! After SIGKILL at any time, the store still has what was published, and edges and probers keep working.
 
 use anyhow::{Result, ensure};
 use tidegate_e2e::parts::answers;
@@ -39,7 +39,7 @@ async fn a_killed_server_comes_back_with_what_it_had_published() -> Result<()> {
         })
         .await?;
     }
-    ensure!(stand.cli(&["audit"])?.status.success(), "the journal's chain must hold over the kill");
+    ensure!(stand.cli(&["audit"])?.status.success(), "the journal's hash chain must survive the kill");
     ensure!(stand.tidegate(&["replay", "all"])?.lines().all(|l| l.starts_with("+ ok")));
     Ok(())
 }
@@ -61,7 +61,7 @@ async fn a_killed_prober_changes_no_verdict() -> Result<()> {
     Ok(())
 }
 
-/// Of an edge's state on its disk, behind two lines.
+/// The start of an edge's on-disk state, which follows two header lines.
 #[derive(prost::Message)]
 struct Kept {
     #[prost(uint64, tag = "3")]
@@ -74,7 +74,7 @@ async fn an_edge_restarted_without_any_server_serves_from_its_disk() -> Result<(
     let mut edge = stand.edge().await?;
     stand.tidegate(&["drain", "one", "--reason", "practice", "--wait", "--grace", "100ms", "--timeout", "30s"])?;
     let before = stand.splits().await?;
-    until("the edge has it on its disk, which comes after its word", PATIENCE, || async {
+    until("the edge has persisted the plan, which happens after its ACK", PATIENCE, || async {
         let file = std::fs::read(stand.file("state-edge-1/last-known-good"))?;
         let kept = <Kept as prost::Message>::decode(file.splitn(3, |b| *b == b'\n').nth(2).unwrap_or_default())?;
         ensure!(kept.generation >= before.generation, "{kept:?}");
@@ -94,13 +94,13 @@ async fn an_edge_restarted_without_any_server_serves_from_its_disk() -> Result<(
     for _ in 0..50 {
         ensure!(place().await? == "two/b", "the drained place got a request from an edge that started from its disk");
     }
-    // One of the two hosts dies with nobody to say so: the edge finds another by itself.
+    // One of the two hosts dies while no server can report it. The edge fails over by itself.
     stand.two.pop();
     for _ in 0..50 {
         ensure!(place().await? == "two/b");
     }
     stand.restart_server()?;
-    until("the edge holds what the server publishes, and that is not older", PATIENCE, || async {
+    until("the edge has the server's plan, and it is not older", PATIENCE, || async {
         ensure!(place().await? == "two/b", "an older snapshot was sent");
         let status = stand.status().await?;
         ensure!(status.edges == 1 && status.edges_acked == 1 && status.generation >= before.generation, "{status:?}");
@@ -126,7 +126,7 @@ async fn a_prober_restarted_without_any_server_probes_by_its_kept_list() -> Resu
         Ok(())
     })
     .await?;
-    // What happens while no server lives is known as soon as one does.
+    // An outage that began while no server was running is known as soon as one starts.
     stand.one.clear();
     stand.restart_server()?;
     until("the outage is known and the traffic gone", PATIENCE, || async {

@@ -1,4 +1,5 @@
-//! A configuration goes to one real edge first: a good one then to all, a bad one to nobody else; and the server dies in between.
+//! Configurations go to one real canary edge first. A good one then reaches all edges and a bad one no others. Also
+//! covers a server dying mid-rollout.
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -9,7 +10,7 @@ use tidegate_e2e::parts::Edge;
 use tidegate_e2e::stand::{PATIENCE, client};
 use tidegate_e2e::{Load, Process, Stand, program, until};
 
-/// The fleet with `from` replaced by `to` in all its files, in a directory of its own.
+/// Copies the fleet to a new directory, replacing `from` with `to` in all its files.
 fn fleet(stand: &Stand, name: &str, (from, to): (&str, &str)) -> Result<PathBuf> {
     let dir = stand.file(name);
     fs::create_dir_all(&dir)?;
@@ -36,7 +37,7 @@ async fn history(stand: &Stand) -> Result<Rollouts> {
     Ok(serde_json::from_str(&stand.get("/v1/config/rollouts").await?)?)
 }
 
-/// A Pingora edge and, where there is one, an Envoy, both under load.
+/// A Pingora edge and, if installed, an Envoy, both under load.
 struct Cast {
     stand: Stand,
     edge: Edge,
@@ -58,9 +59,9 @@ impl Cast {
         Ok(cast)
     }
 
-    /// All edges hold what stands.
+    /// Waits until all edges have the current configuration.
     async fn synced(&self) -> Result<()> {
-        until("every edge holds what stands", PATIENCE, || async {
+        until("every edge has the current configuration", PATIENCE, || async {
             let edges = self.stand.edges().await?.edges;
             ensure!(edges.len() == self.loads.len() && edges.iter().all(|e| e.state == "synced"), "{edges:?}");
             Ok(())
@@ -68,7 +69,7 @@ impl Cast {
         .await
     }
 
-    /// The one that refuses what it cannot do, where there is one.
+    /// Prefers Envoy, which rejects what it cannot apply.
     fn canary(&self) -> &'static str {
         if self.loads.len() > 1 { "envoy-1" } else { "edge-1" }
     }
@@ -102,12 +103,12 @@ async fn a_good_configuration_goes_to_all_and_comes_back_on_request() -> Result<
     ensure!(out.status.success(), "{}", said(&out));
     ensure!(said(&out).contains(&format!("{}: watched", cast.canary())), "{}", said(&out));
     let new = stand.status().await?.fleet;
-    ensure!(new != old, "{new} stands");
+    ensure!(new != old, "the fleet is still {new}");
     cast.synced().await?;
     stand.whole().await?;
     let out = stand.cli(&apply(dir, cast.canary()))?;
     ensure!(out.status.success() && said(&out).contains("no change"), "{}", said(&out));
-    // Back, by the same way; the server's own choice of the edge.
+    // Roll back through a canary too, letting the server choose the edge.
     let out = stand.cli(&["config", "rollback", "--yes", "--reason", "it was better"])?;
     ensure!(out.status.success(), "{}", said(&out));
     ensure!(stand.status().await?.fleet == old);
@@ -126,7 +127,7 @@ async fn what_an_envoy_refuses_no_other_edge_sees() -> Result<()> {
     }
     let stand = &cast.stand;
     let (old, updates) = (stand.status().await?.fleet, cast.updates().await?);
-    // An address of no machine: every check passes it, and nothing can listen there.
+    // An unassigned address passes every check, but nothing can listen on it.
     let listener = format!("address: {}", stand.at.listener.ip());
     let dir = fleet(stand, "nowhere", (&listener, "address: 192.0.2.1"))?;
     let out = stand.cli(&apply(dir.to_str().context("UTF-8")?, "envoy-1"))?;
@@ -134,9 +135,9 @@ async fn what_an_envoy_refuses_no_other_edge_sees() -> Result<()> {
     ensure!(out.status.code() == Some(1) && words.contains("TG-2012"), "{words}");
     ensure!(words.contains("the edge refused it: LDS") && words.contains("192.0.2.1"), "{words}");
     eprintln!("{words}");
-    ensure!(stand.status().await?.fleet == old, "it was taken all the same");
+    ensure!(stand.status().await?.fleet == old, "it was applied anyway");
     cast.synced().await?;
-    ensure!(cast.updates().await? == updates, "the other edge was told something");
+    ensure!(cast.updates().await? == updates, "the other edge received an update");
     let last = history(stand).await?.rollouts.pop().context("a row")?;
     ensure!(last.stage == "rolled back" && last.edge == "envoy-1" && !last.stands, "{last:?}");
     cast.end().await
@@ -147,7 +148,7 @@ async fn what_makes_requests_fail_is_taken_back_from_the_one_edge() -> Result<()
     let cast = Cast::start().await?;
     let stand = &cast.stand;
     let old = stand.status().await?.fleet;
-    // Ports at which nobody answers.
+    // Ports on which nothing listens.
     let text = fs::read_to_string(stand.file("fleet/service.yaml"))?;
     let dir = fleet(stand, "deaf", ("port: ", "port: "))?;
     let ports = stand.at.one.iter().chain(&stand.at.two);
@@ -157,16 +158,16 @@ async fn what_makes_requests_fail_is_taken_back_from_the_one_edge() -> Result<()
     args.extend(["--yes-remove", "--accept-gap"]);
     let out = stand.cli(&args)?;
     let words = said(&out);
-    ensure!(out.status.code() == Some(1) && words.contains("requests fare worse"), "{words}");
+    ensure!(out.status.code() == Some(1) && words.contains("requests got worse"), "{words}");
     eprintln!("{words}");
-    ensure!(stand.status().await?.fleet == old, "it was taken all the same");
+    ensure!(stand.status().await?.fleet == old, "it was applied anyway");
     cast.synced().await?;
     let splits = stand.splits().await?;
-    ensure!(splits.splits.iter().all(|s| s.weights.len() == 2), "a place was blamed for the trial: {splits:?}");
+    ensure!(splits.splits.iter().all(|s| s.weights.len() == 2), "a region lost weight because of the canary: {splits:?}");
     let Cast { stand, loads, .. } = cast;
     for (load, tried) in loads.into_iter().zip([true, false]) {
         let (sent, failed) = load.end().await?;
-        eprintln!("{failed} of {sent} requests failed{}", if tried { " at the edge that tried it" } else { "" });
+        eprintln!("{failed} of {sent} requests failed{}", if tried { " at the canary" } else { "" });
         ensure!((failed > 0) == tried, "{failed} of {sent}");
     }
     stand.records_hold()
@@ -185,7 +186,7 @@ async fn a_server_that_dies_in_the_middle_leaves_the_old_one() -> Result<()> {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    until("the edge has taken it", PATIENCE, || async {
+    until("the canary has accepted it", PATIENCE, || async {
         let last = history(&cast.stand).await?.rollouts.pop().context("a row")?;
         ensure!(last.stage == "watched", "{last:?}");
         Ok(())
@@ -194,10 +195,10 @@ async fn a_server_that_dies_in_the_middle_leaves_the_old_one() -> Result<()> {
     cast.stand.server.kill_nine()?;
     ensure!(applying.try_wait()?.is_none(), "it did not wait for the end");
     cast.stand.restart_server()?;
-    // The command asks on, and is told by the next server.
+    // The command keeps polling and gets the result from the restarted server.
     let out = tokio::task::spawn_blocking(move || applying.wait_with_output()).await??;
     let words = said(&out);
-    ensure!(out.status.code() == Some(1) && words.contains("the server that led it ended"), "{words}");
+    ensure!(out.status.code() == Some(1) && words.contains("the server that started it stopped"), "{words}");
     cast.stand.whole().await?;
     ensure!(cast.stand.status().await?.fleet == old);
     cast.synced().await?;

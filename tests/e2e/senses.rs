@@ -1,4 +1,5 @@
-//! Who may say that a place is down: the dead take nobody along, one liar moves nothing, silence counts as death.
+//! Failure detection: dead probers do not take healthy regions down, one faulty prober moves nothing, and a hung
+//! backend counts as down.
 
 use anyhow::{Result, ensure};
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use tidegate_e2e::{Backend, Stand, until};
 async fn a_dead_minority_of_probers_hides_no_dead_cloud_and_harms_no_living_one() -> Result<()> {
     let mut stand = Stand::wide().await?;
     ensure!(stand.share("one/a").await? > 0 && stand.share("two/b").await? > 0);
-    // The cloud dies with its own two probers, and two more die elsewhere: four of eight are left.
+    // The provider fails with its two probers, and two more die elsewhere, leaving four of eight.
     stand.one.clear();
     for i in [0, 1, 3] {
         stand.probers[i].kill_nine()?;
@@ -29,7 +30,7 @@ async fn a_dead_minority_of_probers_hides_no_dead_cloud_and_harms_no_living_one(
     })
     .await?;
     let seen = stand.status().await?.generation;
-    until("the verdict has stood for two more seconds", PATIENCE, || async {
+    until("the verdict has held for two more seconds", PATIENCE, || async {
         let status = stand.status().await?;
         let dead = status.unwell.iter().any(|u| u.what == "provider one" && u.health == "down" && u.for_ms > 4_000);
         ensure!(dead, "{:?}", status.unwell);
@@ -37,16 +38,16 @@ async fn a_dead_minority_of_probers_hides_no_dead_cloud_and_harms_no_living_one(
         Ok(())
     })
     .await?;
-    ensure!(stand.share("one/a").await? == 0, "the dead came back");
+    ensure!(stand.share("one/a").await? == 0, "the failed region got weight again");
     let (two, three) = (stand.share("two/b").await?, stand.share("three/c").await?);
-    ensure!(two > 0 && two + three == 10_000, "the living lost weight: {two} and {three}");
+    ensure!(two > 0 && two + three == 10_000, "the healthy regions lost weight: {two} and {three}");
     ensure!(stand.status().await?.generation == seen, "a dead prober moved traffic");
     stand.records_hold()
 }
 
-/// Waits until every one of `liars` votes against `region`, and is eligible to.
+/// Waits until each of `liars` is eligible and votes `region` down.
 async fn heard(stand: &Stand, region: &str, liars: &[usize]) -> Result<()> {
-    until("the lies are heard and count as votes", PATIENCE, || async {
+    until("the false reports count as votes", PATIENCE, || async {
         let verdicts = stand.verdicts().await?.verdicts;
         let votes: Vec<_> =
             verdicts.iter().filter(|v| v.kind == "region" && v.name == region).flat_map(|v| &v.votes).collect();
@@ -61,8 +62,8 @@ async fn heard(stand: &Stand, region: &str, liars: &[usize]) -> Result<()> {
     .await
 }
 
-/// For two seconds nothing is down for all and the splits stay as they are. A path that one provider's probers lose may be
-/// told: no weight follows from it.
+/// Checks for two seconds that nothing is globally down and the splits are unchanged. A path lost by one provider's
+/// probers may be reported, but moves no weight.
 async fn nothing_moves(stand: &Stand, before: &Splits) -> Result<()> {
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(2) {
@@ -75,9 +76,9 @@ async fn nothing_moves(stand: &Stand, before: &Splits) -> Result<()> {
     Ok(())
 }
 
-/// The control: enough voices, from two clouds, do move it. So those before did not count for nothing.
+/// Control case: enough votes from two providers do move traffic, which shows that the earlier votes were counted.
 async fn now_it_moves(stand: &Stand) -> Result<()> {
-    until("enough voices move the traffic", PATIENCE, || async {
+    until("enough votes move the traffic", PATIENCE, || async {
         ensure!(stand.verdict("region", "one/a").await? == "down");
         ensure!(stand.share("one/a").await? == 0);
         Ok(())
@@ -102,7 +103,7 @@ async fn a_vantage_that_alone_sees_everything_dead_loses_its_vote() -> Result<()
     let before = stand.splits().await?;
     stand.make_prober_lie(3, &stand.everything()).await?;
     let liar = stand.vantage(3);
-    until("its vote is struck", PATIENCE, || async {
+    until("its vote is discarded", PATIENCE, || async {
         let verdicts = stand.verdicts().await?.verdicts;
         let votes: Vec<_> = verdicts.iter().filter(|v| v.kind == "region").flat_map(|v| &v.votes).collect();
         let struck = |v: &&&tidegate_api::VoteLine| v.vantage == liar && v.vote == "cut-off";
@@ -119,7 +120,7 @@ async fn a_group_that_alone_sees_the_biggest_cloud_dead_moves_nothing() -> Resul
     let before = stand.splits().await?;
     let biggest = stand.at.one.clone();
     ensure!(stand.share("one/a").await? == 6_000, "the biggest carries 60 %: {before:?}");
-    // Both vantages of one place have lost their path to the biggest cloud, and see everything else.
+    // Both vantages of one provider lose their path to the largest provider but still see everything else.
     for i in [4, 5] {
         stand.make_prober_lie(i, &biggest).await?;
     }
@@ -136,7 +137,7 @@ async fn backends_that_accept_and_never_answer_are_down_within_four_seconds() ->
     let stand = Stand::start().await?;
     stand.one.iter().for_each(Backend::hold);
     let hung = Instant::now();
-    until("nothing goes to the hung place", PATIENCE, || async {
+    until("nothing goes to the hung region", PATIENCE, || async {
         ensure!(stand.share("one/a").await? == 0);
         Ok(())
     })
@@ -154,9 +155,10 @@ async fn paused_automation_sees_an_outage_says_so_and_acts_when_resumed() -> Res
     let mut stand = Stand::start().await?;
     let before = stand.splits().await?;
     stand.tidegate(&["automation", "pause", "--only", "safety", "--reason", "hands off"])?;
-    // Its prober lives: without it this small fleet soon cannot tell that the other cloud is well, and holds its weights.
+    // Keep its prober alive. Without it this small fleet soon cannot confirm that the other provider is healthy, and
+    // holds its weights.
     stand.one.clear();
-    until("the verdict has stood for two seconds", PATIENCE, || async {
+    until("the verdict has held for two seconds", PATIENCE, || async {
         let status = stand.status().await?;
         let seen = status.unwell.iter().any(|u| u.what == "provider one" && u.health == "down" && u.for_ms > 2_000);
         ensure!(seen, "{:?}", status.unwell);
@@ -184,7 +186,7 @@ async fn a_new_machine_comes_in_by_a_join_token_once() -> Result<()> {
     let mut stand = Stand::wide().await?;
     let name = stand.vantage(0).to_owned();
     stand.probers[0].kill_nine()?;
-    until("its vote is missed", PATIENCE, || async {
+    until("its vote is missing", PATIENCE, || async {
         let status = stand.status().await?;
         ensure!(status.vantages_eligible + 1 == status.vantages_configured, "{status:?}");
         Ok(())
@@ -195,7 +197,7 @@ async fn a_new_machine_comes_in_by_a_join_token_once() -> Result<()> {
     ensure!(!unknown.status.success() && String::from_utf8_lossy(&unknown.stderr).contains(&name), "{unknown:?}");
     stand.probers[0] = stand.new_prober(0, "new-machine", &token)?;
     stand.whole().await?;
-    // A copy of the token is of no use to anybody else.
+    // A copy of the token cannot be used again.
     let thief = stand.new_prober(0, "thief", &token)?;
     until("the copy is refused", PATIENCE, || async {
         ensure!(thief.printed().contains("used already"), "{}", thief.printed());
@@ -206,6 +208,6 @@ async fn a_new_machine_comes_in_by_a_join_token_once() -> Result<()> {
     for words in [format!("join token for vantage {name}"), format!("vantage {name} was let in"), "nobody".to_owned()] {
         ensure!(audit.contains(&words), "no `{words}` in\n{audit}");
     }
-    ensure!(!audit.contains(token.trim()), "the token is never at rest");
+    ensure!(!audit.contains(token.trim()), "the token must never be stored");
     stand.records_hold()
 }

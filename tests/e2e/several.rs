@@ -1,5 +1,5 @@
-//! Three servers on a real etcd, a real Envoy and our edge under load: the one that drives is killed, alone and together with
-//! a place that carries traffic; and it acts on what edges see that are connected to the others alone.
+//! Three servers on a real etcd, with a real Envoy and our edge under load. The leader is killed, alone and together
+//! with a serving region, and it acts on reports from edges connected only to followers.
 
 use anyhow::{Context, Result, ensure};
 use std::net::SocketAddr;
@@ -8,15 +8,15 @@ use tidegate_api::{Edges, EventLine, Members};
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Backend, Load, Remote, Stand, until};
 
-/// Waits until one of the others drives; which, and how long it took.
+/// Waits until another server is leader. Returns its address and the time taken.
 async fn taken_over(stand: &Stand, began: Instant) -> Result<(SocketAddr, Duration)> {
-    let next = until("another server drives", PATIENCE, || async {
+    let next = until("another server becomes leader", PATIENCE, || async {
         for other in &stand.others {
             if stand.driver_at(other.api).await?.here {
                 return Ok(other.api);
             }
         }
-        anyhow::bail!("all follow")
+        anyhow::bail!("all servers are followers")
     });
     Ok((next.await?, began.elapsed()))
 }
@@ -33,14 +33,14 @@ async fn a_killed_driver_is_replaced_and_no_request_notices() -> Result<()> {
     let began = Instant::now();
     let (next, took) = taken_over(&stand, began).await?;
     let name = stand.driver_at(next).await?.name;
-    until("all know who drives", PATIENCE, || async {
+    until("all servers know the leader", PATIENCE, || async {
         for other in &stand.others {
             ensure!(stand.driver_at(other.api).await?.name == name);
         }
         Ok(())
     })
     .await?;
-    // The first name in the list is dead, the next may follow: the order finds the one that drives.
+    // The first listed server is dead and the next may be a follower. The command must still find the leader.
     let asked = stand.cli(&["drain", "two", "--dry-run", "--reason", "is anybody there"])?;
     ensure!(asked.status.code() == Some(3), "changes are pending: {}", String::from_utf8_lossy(&asked.stderr));
     until("both edges have found another server", PATIENCE, || async {
@@ -52,22 +52,22 @@ async fn a_killed_driver_is_replaced_and_no_request_notices() -> Result<()> {
     })
     .await?;
     stand.restart_server()?;
-    until("the one that comes back follows", PATIENCE, || async {
+    until("the restarted server is a follower", PATIENCE, || async {
         let driver = stand.driver_at(stand.api).await?;
         ensure!(!driver.here && !driver.name.is_empty(), "{driver:?}");
         Ok(())
     })
     .await?;
-    ensure!(stand.driver_at(next).await?.here, "nobody takes over from one that lives");
+    ensure!(stand.driver_at(next).await?.here, "a live leader must not be replaced");
     for api in stand.apis() {
-        tells_the_journal(&stand, api, "drives under term 2").await?;
+        tells_the_journal(&stand, api, "became leader in term 2").await?;
     }
     let after = stand.splits().await?.splits;
     let events = stand.get_at(next, "/v1/events?last=200").await?;
-    ensure!(after == before, "a change of hands moved weights: {before:?}, then {after:?}\n{events}");
+    ensure!(after == before, "the leader change moved weights: {before:?}, then {after:?}\n{events}");
     for load in loads {
         let (sent, failed) = load.end().await?;
-        eprintln!("another drove after {} ms; {failed} of {sent} GETs failed", took.as_millis());
+        eprintln!("takeover after {} ms; {failed} of {sent} GETs failed", took.as_millis());
         ensure!(sent > 0 && failed == 0, "{failed} of {sent} GETs failed");
     }
     ensure!(took < Duration::from_secs(6), "{took:?}");
@@ -84,19 +84,19 @@ async fn a_place_that_dies_with_its_driver_is_left() -> Result<()> {
     let began = Instant::now();
     let (next, took) = taken_over(&stand, began).await?;
     stand.api = next;
-    until("the dead place has no weight", PATIENCE, || async {
+    until("the failed region has no weight", PATIENCE, || async {
         let share = stand.share("one/a").await?;
         ensure!(share == 0, "{share}");
         Ok(())
     })
     .await?;
     let left = began.elapsed();
-    eprintln!("another drove after {} ms, the place was left after {} ms", took.as_millis(), left.as_millis());
+    eprintln!("takeover after {} ms, region evacuated after {} ms", took.as_millis(), left.as_millis());
     ensure!(left < Duration::from_secs(12), "{left:?}");
     stand.records_hold()
 }
 
-/// The edges that the server at `api` knows of, each with its own server.
+/// The edges known to the server at `api`, each with the server it is connected to.
 async fn edges(stand: &Stand, api: SocketAddr) -> Result<Vec<(String, String)>> {
     let edges: Edges = serde_json::from_str(&stand.get_at(api, "/v1/edges").await?)?;
     ensure!(edges.edges.iter().all(|e| e.state == "synced"), "{edges:?}");
@@ -105,21 +105,21 @@ async fn edges(stand: &Stand, api: SocketAddr) -> Result<Vec<(String, String)>> 
     Ok(found)
 }
 
-/// The server at `api` tells events as the journal has them: without a hole, and `words` among them.
+/// Checks that the server at `api` serves the journal's events without gaps, including one that contains `words`.
 async fn tells_the_journal(stand: &Stand, api: SocketAddr, words: &str) -> Result<()> {
-    until("the events are the journal's", PATIENCE, || async {
+    until("the events match the journal", PATIENCE, || async {
         let text = stand.get_at(api, "/v1/events?last=200").await?;
         let events: Vec<EventLine> = text.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
         ensure!(events.iter().any(|e| e.text.contains(words)), "no `{words}` at {api}: {text}");
         let mut numbers: Vec<u64> = events.iter().map(|e| e.sequence).collect();
         numbers.sort_unstable();
-        ensure!(numbers.windows(2).all(|n| n[1] == n[0] + 1), "a hole, or one twice, at {api}: {text}");
+        ensure!(numbers.windows(2).all(|n| n[1] == n[0] + 1), "gap or duplicate at {api}: {text}");
         Ok(())
     })
     .await
 }
 
-/// Every server hears the others, and tells the journal.
+/// Checks that every server sees the others and serves the journal.
 async fn all_know_each_other(stand: &Stand) -> Result<()> {
     for api in stand.apis() {
         let members: Members = serde_json::from_str(&stand.get_at(api, "/v1/members").await?)?;
@@ -151,7 +151,7 @@ async fn the_driver_acts_on_what_the_edges_of_the_others_see() -> Result<()> {
         .await?;
     }
     let loads = [Load::start(stand.at.listener)?, Load::start(edge.listener)?];
-    until("requests go to both places", PATIENCE, || async {
+    until("requests go to both regions", PATIENCE, || async {
         ensure!([&stand.one, &stand.two].iter().all(|place| place[0].count() >= 50));
         Ok(())
     })
@@ -163,24 +163,24 @@ async fn the_driver_acts_on_what_the_edges_of_the_others_see() -> Result<()> {
     eprintln!("drained after {} ms: {drained}", took.as_millis());
     all_know_each_other(&stand).await?;
     stand.tidegate(&["restore", "two", "--reason", "it is empty"])?;
-    until("the drained place fills again", PATIENCE, || async {
+    until("the drained region fills again", PATIENCE, || async {
         let share = stand.share("two/b").await?;
         ensure!(share >= 4_000, "{share}");
         Ok(())
     })
     .await?;
-    // Every request fails there, and every probe is answered well.
+    // Every request fails there, while every probe succeeds.
     stand.one.iter().for_each(Backend::lie);
     let began = Instant::now();
-    until("what only edges see is left", PATIENCE, || async {
+    until("a region that only edges see failing loses its weight", PATIENCE, || async {
         let share = stand.share("one/a").await?;
         ensure!(share == 0, "{share}");
         Ok(())
     })
     .await
     .with_context(|| stand.server.printed())?;
-    eprintln!("a place that only edges see failing was left after {} ms", began.elapsed().as_millis());
-    ensure!(stand.driver_at(stand.api).await?.here, "the driver has no edge of its own");
+    eprintln!("a region that only edges see failing was evacuated after {} ms", began.elapsed().as_millis());
+    ensure!(stand.driver_at(stand.api).await?.here, "the leader is still the server without edges");
     for load in loads {
         load.end().await?;
     }

@@ -1,4 +1,4 @@
-//! What keeps a server from starting, and what does not.
+//! Conditions that do and do not prevent a server from starting.
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -29,9 +29,9 @@ async fn a_cut_store_is_refused_with_its_name_and_the_mend() -> Result<()> {
         let ended = stand.server.end(PATIENCE).await?;
         let printed = stand.server.printed();
         let said = &printed[already..];
-        ensure!(!ended.success(), "cut to {len} of {} bytes it ended well: {said}", whole.len());
+        ensure!(!ended.success(), "truncated to {len} of {} bytes, it exited successfully: {said}", whole.len());
         ensure!(said.contains(&file.display().to_string()), "cut to {len}: the file is not named: {said}");
-        ensure!(said.contains("restore a backup"), "cut to {len}: no mend: {said}");
+        ensure!(said.contains("restore a backup"), "cut to {len}: no hint: {said}");
         ensure!(fs::read(&file)?.len() == len, "cut to {len}: it wrote into a damaged file");
     }
     fs::write(&file, &whole)?;
@@ -58,10 +58,10 @@ async fn a_taken_port_is_named_with_what_it_is_for() -> Result<()> {
         let mut other = stand.other_server(&format!("store-{what}"), addresses)?;
         let ended = other.end(PATIENCE).await.with_context(|| format!("with the {what} port taken"))?;
         let printed = other.printed();
-        let wanted = format!("{what} port {address} cannot be had");
+        let wanted = format!("{what} port {address}");
         ensure!(!ended.success() && printed.contains(&wanted), "{what}: {ended}: {printed}");
     }
-    ensure!(stand.status().await?.summary == "ok", "the first goes on");
+    ensure!(stand.status().await?.summary == "ok", "the first server is unaffected");
     Ok(())
 }
 
@@ -108,7 +108,7 @@ async fn a_broken_configuration_at_a_restart_leaves_the_fleet_that_stood() -> Re
         }
         let already = stand.server.printed().len();
         stand.restart_server()?;
-        until("the server serves what stood", PATIENCE, || async {
+        until("the server serves the previous configuration", PATIENCE, || async {
             let status = stand.status().await?;
             ensure!(status.fleet == fleet, "another fleet: {}", status.fleet);
             ensure!(stand.splits().await?.splits == before.splits);
@@ -119,7 +119,7 @@ async fn a_broken_configuration_at_a_restart_leaves_the_fleet_that_stood() -> Re
         .with_context(|| stand.server.printed()[already..].to_owned())?;
         let printed = stand.server.printed();
         let said = &printed[already..];
-        ensure!(said.contains("the one that stood goes on") && said.contains(word), "{said}");
+        ensure!(said.contains("the committed configuration stays active") && said.contains(word), "{said}");
     }
     stand.records_hold()
 }

@@ -1,5 +1,6 @@
-//! Members of the etcd under three servers stand still, die, or are away, with a real Envoy and our edge under load: what was
-//! published goes on, no order is taken that cannot be kept, and what happened meanwhile is acted on when the store is back.
+//! The etcd under three servers is paused, killed or down, with a real Envoy and our edge under load. The published
+//! plan keeps being served, commands that cannot be persisted are rejected, and missed events are acted on when the
+//! store returns.
 
 use anyhow::{Result, ensure};
 use std::time::{Duration, Instant};
@@ -7,22 +8,22 @@ use tidegate_api::Splits;
 use tidegate_e2e::stand::PATIENCE;
 use tidegate_e2e::{Load, Remote, Stand, until};
 
-/// So long they suffer: a driver's beat is missed by then.
+/// Duration of a brief fault, long enough to miss a leader heartbeat.
 const STILL: Duration = Duration::from_secs(2);
-/// So long they are away: longer than any call waits for them.
+/// Duration of an outage, longer than any store timeout.
 const AWAY: Duration = Duration::from_secs(15);
 const DRAIN: [&str; 4] = ["drain", "one", "--reason", "practice"];
-/// No weight hangs on it.
+/// A command that affects no weight.
 const PAUSE: [&str; 6] = ["automation", "pause", "--only", "economic", "--reason", "practice"];
 
-/// What the store suffers.
+/// A brief fault of the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trouble {
-    /// All members stand still.
+    /// All members are paused.
     Still,
-    /// The one that leads stands still: so it looks to the others when its disk hangs, for it beats no more while it waits for that.
+    /// The etcd leader is paused. A hung disk looks the same to its peers, because it stops sending heartbeats.
     LeaderStill,
-    /// The one that leads is killed.
+    /// The etcd leader is killed.
     LeaderDead,
 }
 
@@ -45,7 +46,7 @@ async fn suffer(remote: &mut Remote, trouble: Trouble) -> Result<()> {
     Ok(())
 }
 
-/// Waits until each edge was sent so many more requests.
+/// Waits until each edge has been sent `requests` more requests.
 async fn go_on(loads: &[Load], requests: u64) -> Result<()> {
     let before: Vec<u64> = loads.iter().map(|load| load.so_far().0).collect();
     until("requests go on", PATIENCE, || async {
@@ -56,7 +57,7 @@ async fn go_on(loads: &[Load], requests: u64) -> Result<()> {
     .await
 }
 
-/// The order is refused, and told why and what lifts that.
+/// Checks that the command is rejected with a reason and a remedy.
 fn refused(stand: &Stand, order: &[&str]) -> Result<()> {
     let out = stand.cli(order)?;
     let said = String::from_utf8_lossy(&out.stderr);
@@ -65,9 +66,9 @@ fn refused(stand: &Stand, order: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the order is taken: while another server takes over it is refused.
+/// Retries the command until it is accepted. It is rejected while another server takes over.
 async fn taken(stand: &Stand, order: &[&str]) -> Result<()> {
-    until("an order is taken again", PATIENCE, || async { stand.tidegate(order) }).await?;
+    until("a command is accepted again", PATIENCE, || async { stand.tidegate(order) }).await?;
     Ok(())
 }
 
@@ -96,15 +97,15 @@ async fn moves_no_weight(trouble: Trouble) -> Result<()> {
     let woken = Instant::now();
     taken(&stand, &PAUSE).await?;
     let took = woken.elapsed();
-    // Whoever wanted to take over meanwhile has done so by then, or has seen that it need not.
+    // By now any takeover has either happened or been abandoned.
     go_on(&loads, 200).await?;
     for api in stand.apis() {
         let after: Splits = serde_json::from_str(&stand.get_at(api, "/v1/splits").await?)?;
-        // The generation too: no weight has moved and come back.
+        // This also compares the generation, so no weight moved and came back.
         ensure!(after == before, "at {api}: {after:?}, and was {before:?}");
     }
     let driver = stand.driver_at(stand.api).await?.name;
-    eprintln!("{trouble:?}: an order was taken {} ms after it ended; {driver} drives", took.as_millis());
+    eprintln!("{trouble:?}: a command was accepted {} ms after it ended; {driver} is the leader", took.as_millis());
     for load in loads {
         let (sent, failed) = load.end().await?;
         ensure!(failed == 0, "{failed} of {sent} GETs failed");
@@ -124,7 +125,7 @@ async fn a_place_that_dies_while_the_store_is_away_is_left_when_it_is_back() -> 
     for i in 0..3 {
         remote.etcd.kill(i).await;
     }
-    until("the driver knows that its store is away", PATIENCE, || async {
+    until("the leader notices that its store is unavailable", PATIENCE, || async {
         let store = stand.status().await?.store;
         ensure!(store.starts_with("does not answer"), "{store}");
         Ok(())
@@ -135,30 +136,30 @@ async fn a_place_that_dies_while_the_store_is_away_is_left_when_it_is_back() -> 
     let at_death = loads.each_ref().map(Load::so_far);
     ensure!(at_death.iter().all(|(_, failed)| *failed == 0), "sent and failed without a store: {at_death:?}");
     stand.one.clear();
-    until("the death is seen without a store", PATIENCE, || async {
+    until("the outage is detected without a store", PATIENCE, || async {
         let verdict = stand.verdict("region", "one/a").await?;
         ensure!(verdict == "down", "{verdict}");
         Ok(())
     })
     .await?;
     tokio::time::sleep(AWAY.saturating_sub(went.elapsed())).await;
-    ensure!(stand.splits().await? == before, "a plan is served that is not on record");
+    ensure!(stand.splits().await? == before, "a plan was served without being persisted");
     (0..3).try_for_each(|i| remote.etcd.start(i))?;
     remote.etcd.leader().await?;
     let back = Instant::now();
-    until("the dead place has no weight", PATIENCE, || async {
+    until("the failed region has no weight", PATIENCE, || async {
         let share = stand.share("one/a").await?;
         ensure!(share == 0, "{share}");
         Ok(())
     })
     .await?;
-    eprintln!("the place was left {} ms after the store was back", back.elapsed().as_millis());
-    ensure!(stand.status().await?.drains.is_empty(), "an order that was refused stands");
+    eprintln!("the region was evacuated {} ms after the store was back", back.elapsed().as_millis());
+    ensure!(stand.status().await?.drains.is_empty(), "a rejected command took effect");
     taken(&stand, &DRAIN).await?;
     for (load, (before, _)) in loads.into_iter().zip(at_death) {
         let (sent, failed) = load.end().await?;
         let since = sent - before;
-        eprintln!("{failed} of {since} GETs failed since the place died");
+        eprintln!("{failed} of {since} GETs failed since the region died");
         ensure!(failed * 100 <= since, "{failed} of {since} GETs failed");
     }
     stand.records_hold()

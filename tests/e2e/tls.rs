@@ -1,5 +1,5 @@
-//! Every part speaks TLS with every other, as `tidegate pki` sets it up: certificates change under load, strangers stay
-//! out.
+//! Mutual TLS between all components, as set up by `tidegate pki`. Certificates rotate under load, and untrusted peers
+//! are rejected.
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -11,9 +11,9 @@ use tidegate_api::Members;
 use tidegate_e2e::stand::{PATIENCE, client};
 use tidegate_e2e::{Load, Remote, Stand, pki, program, until};
 
-/// All proxies and probers are back at the server, and no certificate was refused on the way.
+/// Waits until all proxies and probers have reconnected, and checks that no certificate was rejected meanwhile.
 async fn all_are_back(stand: &Stand, edges: u32) -> Result<()> {
-    until("everybody is back", PATIENCE, || async {
+    until("all components have reconnected", PATIENCE, || async {
         let status = stand.status().await?;
         ensure!(status.edges == edges && status.edges_acked == edges && status.vantages_eligible == 4, "{status:?}");
         Ok(())
@@ -29,7 +29,7 @@ async fn all_are_back(stand: &Stand, edges: u32) -> Result<()> {
     Ok(())
 }
 
-/// The serial number of the certificate that Envoy shows servers.
+/// Serial number of the certificate that Envoy presents to servers.
 async fn shown_by_envoy(admin: std::net::SocketAddr) -> Result<String> {
     let page = client()?.get(format!("http://{admin}/certs")).send().await?.text().await?;
     let page: serde_json::Value = serde_json::from_str(&page)?;
@@ -49,11 +49,11 @@ async fn certificates_and_their_authority_change_under_load_and_nothing_fails() 
     if envoy.is_some() {
         loads.push(Load::start(stand.at.listener)?);
     }
-    // Leaves by the old authority; a second authority; leaves by that one; the first is trusted no more.
+    // Reissue leaves from the old CA, add a second CA, reissue leaves from it, and drop the first.
     for step in [&["--all"][..], &["--authority", "add"], &["--all"], &["--authority", "drop"]] {
         let leaves = step == ["--all"];
         if leaves && stand.file("pki/ca-next.key").exists() {
-            // Nobody has anything to take for that.
+            // This step changes no file that a component loads.
             pki::pki(&stand.file(""), &["rotate", "--authority", "use"])?;
         }
         let mut before = String::new();
@@ -62,13 +62,13 @@ async fn certificates_and_their_authority_change_under_load_and_nothing_fails() 
         }
         stand.change_certificates(&[&edge.process], &[&["rotate"][..], step].concat()).await?;
         if let Some((_, admin)) = envoy.as_ref().filter(|_| leaves) {
-            until("Envoy shows its new certificate", PATIENCE, || async {
+            until("Envoy presents its new certificate", PATIENCE, || async {
                 ensure!(shown_by_envoy(*admin).await? != before, "still {before}");
                 Ok(())
             })
             .await?;
         }
-        // Connections go on over all of it. So that each step is tried by new ones, the server dies.
+        // Existing connections survive rotation, so kill the server to test each step with new ones.
         stand.server.kill_nine()?;
         stand.restart_server()?;
         all_are_back(&stand, edges).await.with_context(|| step.join(" "))?;
@@ -86,7 +86,7 @@ async fn certificates_and_their_authority_change_under_load_and_nothing_fails() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_is_refused_and_everybody_can_read_why() -> Result<()> {
     let mut stand = Stand::by_tls().await?;
-    // A prober of another authority, which trusts the server.
+    // A prober that trusts the server but has a certificate from another CA.
     let other = stand.file("other");
     fs::create_dir_all(&other)?;
     pki::pki(&other, &["init"])?;
@@ -95,7 +95,7 @@ async fn a_stranger_is_refused_and_everybody_can_read_why() -> Result<()> {
     stand.probers[0].kill_nine()?;
     fs::rename(&strange, stand.file("pki/one-1.pem"))?;
     stand.restart_prober(0)?;
-    until("the server's log names the stranger", PATIENCE, || async {
+    until("the server's log names the untrusted peer", PATIENCE, || async {
         let log = stand.server.printed();
         let line = log.lines().find(|l| l.contains("connection refused")).context("no such line")?;
         for word in ["prober/one-1", "signed it", "which is no authority in", "pki/ca.pem"] {
@@ -107,7 +107,7 @@ async fn a_stranger_is_refused_and_everybody_can_read_why() -> Result<()> {
     })
     .await?;
 
-    // Plain text, and no trust: the command says what is missing.
+    // With plaintext or the wrong CA, the command explains what is missing.
     let run = |args: &[&str]| -> Result<String> {
         let mut command = Command::new(program("tidegate")?);
         let out = command.args(args).env("TIDEGATE_TOKEN_FILE", stand.file("token-admin")).output()?;
@@ -144,10 +144,10 @@ async fn an_operators_certificate_stands_for_a_token_where_a_line_says_so() -> R
     .await?;
     let (code, words) = run("anna", &["drain", "one", "--reason", "practice"])?;
     ensure!(code == Some(1) && words.contains("TG-1002"), "{code:?} {words}");
-    // A part's certificate opens nothing here.
+    // A component's certificate grants no API access.
     let (code, words) = run("one-1", &["status"])?;
     ensure!(code == Some(1) && words.contains("TG-1001") && words.contains("of `prober/one-1`"), "{code:?} {words}");
-    // Striking the line is enough to keep her out.
+    // Removing the line revokes access.
     fs::write(&tokens, lines)?;
     until("the server has seen that the line is gone", PATIENCE, || async {
         let (code, words) = run("anna", &["status"])?;
@@ -157,9 +157,9 @@ async fn an_operators_certificate_stands_for_a_token_where_a_line_says_so() -> R
     .await
 }
 
-/// Waits until each of the servers at `apis` hears all of two, or does not.
+/// Waits until each server at `apis` sees both servers alive, or until none does if `heard` is false.
 async fn both_are_heard(stand: &Stand, apis: &[SocketAddr], heard: bool) -> Result<()> {
-    until("the servers hear each other, or do not", PATIENCE, || async {
+    until("the servers' reachability is as expected", PATIENCE, || async {
         for api in apis {
             let members: Members = serde_json::from_str(&stand.get_at(*api, "/v1/members").await?)?;
             let all = members.servers.len() == 2 && members.servers.iter().all(|s| s.state == "alive");
@@ -182,7 +182,7 @@ async fn servers_ask_each_other_by_the_certificates_that_they_have_now() -> Resu
     pki::pki(&stand.file(""), &["rotate", "--authority", "use"])?;
     stand.change_certificates(&[], &["rotate", "--all"]).await?;
     stand.change_certificates(&[], &["rotate", "--authority", "drop"]).await?;
-    // A new connection with what the second server was started with would be refused.
+    // A new connection using the second server's original certificate would be rejected.
     stand.server.kill_nine()?;
     both_are_heard(&stand, &[second], false).await?;
     stand.restart_server()?;

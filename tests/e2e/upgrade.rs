@@ -1,8 +1,8 @@
-//! Two versions in one control plane under load: the older one drives and the newer one follows, then the other way round, with
-//! edges and probers of both.
+//! Runs two versions in one control plane under load, with edges and probers of both. The older server leads first,
+//! then the newer one.
 //!
-//! `cargo xtask bench upgrade` builds the older programs and names their folder. Without it the same story is played by this
-//! version alone, so that it cannot rot.
+//! `cargo xtask bench upgrade` builds the older programs and passes their directory. Without it, the test runs with
+//! this version alone so that it stays working.
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -16,13 +16,13 @@ use tidegate_e2e::stand::{PATIENCE, client};
 use tidegate_e2e::{Backend, Load, Remote, Stand, until};
 use tidegate_store::{Op, Store, Txn};
 
-/// The folder with the programs of the version before.
+/// Environment variable with the directory of the previous version's programs.
 const BEFORE: &str = "TIDEGATE_BEFORE";
 
-/// Edges that saw a place fail are believed for a minute, also when its probes are well again at once.
+/// Passive health check failures are honoured for a minute, even if probes recover immediately.
 const BLAMED: Duration = Duration::from_secs(90);
 
-/// What a part counts when it cannot use what another one sent.
+/// Counters that a component increments when it cannot use a peer's message.
 const REFUSED: [&str; 10] = [
     "tidegate_gossip_dropped_total{reason=\"old_format\"}",
     "tidegate_gossip_dropped_total{reason=\"version\"}",
@@ -36,12 +36,12 @@ const REFUSED: [&str; 10] = [
     "tidegate_plans_refused_total",
 ];
 
-/// Counts by part and series; a part that was started again counts anew.
+/// Counts by component, phase and series. A restarted component counts from zero.
 #[derive(Default)]
 struct Refused(BTreeMap<(String, u32, String), u64>);
 
 impl Refused {
-    /// Reads what every part has counted so far; `start` numbers the phase, in which no part is started again.
+    /// Reads every component's counters. `start` numbers the phase, within which nothing is restarted.
     async fn read(&mut self, start: u32, parts: &[(String, SocketAddr)]) -> Result<()> {
         for (part, at) in parts {
             let page = client()?.get(format!("http://{at}/metrics")).send().await?.error_for_status()?.text().await?;
@@ -76,9 +76,9 @@ impl Cast {
         all
     }
 
-    /// Every server hears the other and serves the same plan; every prober votes at each.
+    /// Waits until both servers see each other, serve the same plan, and have votes from every prober.
     async fn together(&self, driver: &str) -> Result<()> {
-        until("both servers go together", PATIENCE, || async {
+        until("both servers agree", PATIENCE, || async {
             let mut generations = Vec::new();
             for api in [self.stand.api, self.stand.others[0].api] {
                 let members: Members = serde_json::from_str(&self.stand.get_at(api, "/v1/members").await?)?;
@@ -106,7 +106,7 @@ impl Cast {
         .with_context(|| self.stand.server.printed())
     }
 
-    /// What a control plane is for: a drain and its end, then an outage. Its end is seen by the next drain.
+    /// Exercises a drain, a restore and an outage. Recovery from the outage is checked by the next phase.
     async fn work(&mut self, phase: u32, driver: &str) -> Result<()> {
         self.together(driver).await?;
         self.share("two/b", |share| share >= 3_000).await?;
@@ -117,7 +117,7 @@ impl Cast {
         let (places, began) = (self.stand.at.two.clone(), Instant::now());
         self.stand.two.clear();
         self.share("two/b", |share| share == 0).await?;
-        println!("phase {phase}, {driver} drives: a dead place was left after {} ms", began.elapsed().as_millis());
+        println!("phase {phase}, leader {driver}: a failed region was evacuated after {} ms", began.elapsed().as_millis());
         for address in places {
             self.stand.two.push(Backend::start("two/b", address).await?);
         }
@@ -134,7 +134,7 @@ impl Cast {
     }
 }
 
-/// The older one drives; a newer server, two probers and an edge stand beside it.
+/// Starts the older version as leader, alongside a newer server, two newer probers and a newer edge.
 async fn begin(remote: &Remote, before: Option<PathBuf>) -> Result<Cast> {
     let place = remote.etcd.place("/upgrade");
     let mut stand = Stand::on_store_by(Path::new(&place), before.clone()).await?;
@@ -159,21 +159,21 @@ async fn two_versions_run_one_control_plane_and_no_request_notices() -> Result<(
     let at = [cast.stand.at.listener, cast.edges[0].listener, cast.edges[1].listener];
     let loads = at.map(Load::start).into_iter().collect::<Result<Vec<_>>>()?;
     cast.work(1, "server-1").await?;
-    // The older one goes in good order and comes back: it follows, and reads what the newer one writes.
+    // The older server restarts gracefully as a follower, and reads what the newer one writes.
     cast.stand.server.signal(Signal::SIGTERM)?;
     cast.stand.server.end(PATIENCE).await?;
     cast.stand.programs = before;
     cast.stand.restart_server()?;
     cast.stand.programs = None;
     cast.work(2, "server-2").await?;
-    // The rest is renewed.
+    // Upgrade the rest.
     cast.stand.server.signal(Signal::SIGTERM)?;
     cast.stand.server.end(PATIENCE).await?;
     cast.stand.restart_server()?;
     cast.renew_probers([0, 2])?;
     cast.work(3, "server-2").await?;
     let (mut all, mut bad) = (0, 0);
-    for (load, proxy) in loads.into_iter().zip(["Envoy", "the edge of before", "the edge of now"]) {
+    for (load, proxy) in loads.into_iter().zip(["Envoy", "the old edge", "the new edge"]) {
         let (sent, failed) = load.end().await?;
         println!("{proxy}: {failed} of {sent} GETs failed");
         (all, bad) = (all + sent, bad + failed);
@@ -200,7 +200,7 @@ async fn the_store_is_brought_up_after_a_backup_and_not_while_an_older_server_li
         let numbered = tokio::task::block_in_place(|| store.get("tidegate/v1/layout"))?.is_some();
         anyhow::Ok((numbered, backups.read_dir().map_or(0, Iterator::count)))
     };
-    // As the version without a layout leaves the store, and signs its roster: a row with a name alone.
+    // Mimic the version without a layout number: no layout key, and a member list entry with only a name.
     write(Op::delete("tidegate/v1/layout"))?;
     let older = async {
         while write(Op::put("tidegate/v1/server/old", b"\x0a\x03old".to_vec())).is_ok() {
@@ -208,9 +208,9 @@ async fn the_store_is_brought_up_after_a_backup_and_not_while_an_older_server_li
         }
     };
     tokio::select! {
-        found = restart() => ensure!(found? == (false, 0), "it was brought up beside an older server"),
-        () = older => anyhow::bail!("the roster cannot be signed"),
+        found = restart() => ensure!(found? == (false, 0), "the store was migrated while an older server was running"),
+        () = older => anyhow::bail!("cannot write the member list entry"),
     }
-    ensure!(restart().await? == (true, 1), "it was not brought up, or without a backup");
+    ensure!(restart().await? == (true, 1), "the store was not migrated, or no backup was made");
     Ok(())
 }

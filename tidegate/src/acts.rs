@@ -1,4 +1,4 @@
-//! What a person does: drain, restore, ramp, automation. Each is refused or granted by the server, and audited there.
+//! Operator actions: drain, restore, ramp and automation. The server authorizes and audits each.
 
 use crate::args::{Drain, Half, Output, ProviderApi, RampAction, SwitchAction};
 use crate::client::Client;
@@ -27,7 +27,7 @@ pub(crate) async fn drain(client: &Client, out: Output, wish: &Drain) -> Result<
         show(out, &answer, print_answer)?;
         return Ok(if wish.dry_run && !answer.splits.is_empty() { PENDING } else { 0 });
     }
-    // The drain stands: it is seen through whether or not anybody still reads.
+    // The drain is now active, so keep waiting even if stdout closes.
     go_on_without_stdout();
     if out == Output::Table {
         print_answer(&answer);
@@ -36,14 +36,14 @@ pub(crate) async fn drain(client: &Client, out: Output, wish: &Drain) -> Result<
     let mut last = None;
     let outcome = wait(client, id, &place, wish.timeout, &mut last).await;
     if out == Output::Json {
-        // One document, however it ended: the state last seen says how far the drain is.
+        // Print one JSON document whatever the outcome. The last state shows the drain's progress.
         let done = outcome.is_ok();
         show(out, &Waited { api_version: tidegate_api::VERSION, done, answer, state: last }, |_| {})?;
     }
     outcome.map(|()| 0)
 }
 
-/// `drain --wait`, for programs.
+/// JSON output of `drain --wait`.
 #[derive(Debug, Serialize)]
 struct Waited {
     api_version: &'static str,
@@ -75,7 +75,7 @@ pub(crate) async fn restore(
     };
     let answer: DrainAnswer = client.post("/v1/restores", &request).await?;
     show(out, &answer, print_answer)?;
-    // A restore always changes something: it gives leave to fill, whether a drain stands or not.
+    // A restore always changes something: it allows traffic to return, whether or not a drain is active.
     Ok(if dry_run { PENDING } else { 0 })
 }
 
@@ -93,17 +93,17 @@ fn print_answer(answer: &DrainAnswer) {
         out!("{}", table(&["CLASS", "CLIENTS", "NOW", "THEN"], rows.collect()));
     }
     if answer.id != 0 {
-        eprintln!("drain #{}; `tidegate drains -w` shows how far it is", answer.id);
+        eprintln!("drain #{}; watch its progress with `tidegate drains -w`", answer.id);
     } else if !answer.changed {
         eprintln!("nothing was changed");
     }
 }
 
-/// Between two looks at a drain.
+/// Interval between polls of a drain.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Returns when the drain is done; says on stderr what is left when it changes. A server that does not answer, or that
-/// has just started and is not ready, is asked again: the drain is in its store. `last` is the state last seen.
+/// Waits until the drain is done, printing progress to stderr. Retries while the server is unreachable or starting,
+/// because the drain is persisted. `last` receives the last state seen.
 async fn wait(
     client: &Client,
     id: u64,
@@ -119,7 +119,7 @@ async fn wait(
         let line = match client.get::<DrainState>(&format!("/v1/drains/{id}")).await {
             Ok(drain) => {
                 let line = drain_line(&drain);
-                // A countdown is no news: a line is due when something else changed, or every ten seconds.
+                // Print when something other than the countdown changed, or every ten seconds.
                 let of = Some((drain.phase.clone(), drain.left.clone(), drain.edges_behind.len(), drain.in_progress));
                 if told_of != of || told_at.elapsed() >= Duration::from_secs(10) {
                     eprintln!("{line}");
@@ -128,7 +128,7 @@ async fn wait(
                 }
                 let done = drain.phase == "done";
                 *last = Some(drain);
-                // The state first seen may be that of the moment before the drain took hold.
+                // The first state seen may predate the drain taking effect.
                 if done && done_before {
                     return Ok(());
                 }
@@ -136,13 +136,13 @@ async fn wait(
                 line
             }
             Err(failure) if failure.after == After::Gone => {
-                let what = format!("drain #{id} ended before it was done: it was restored, or its --for was over");
+                let what = format!("drain #{id} ended before it finished: it was restored, or its --for expired");
                 return Err(Failure::new(what, "`tidegate events --last 20` shows who ended it"));
             }
             Err(failure) if failure.after == After::Again => {
                 let silent = Some((String::new(), Vec::new(), 0, None));
                 if told_of != silent {
-                    eprintln!("{}; asking again", failure.message);
+                    eprintln!("{}; retrying", failure.message);
                     told_of = silent;
                 }
                 done_before = false;
@@ -152,7 +152,7 @@ async fn wait(
         };
         if tokio::time::Instant::now() >= deadline {
             let next = format!(
-                "the drain stands; `tidegate drains -w` shows it, `tidegate restore {place} --reason \"...\"` ends it"
+                "the drain is still active; watch it with `tidegate drains -w`, or end it with `tidegate restore {place} --reason \"...\"`"
             );
             return Err(Failure::new(format!("not done after {}: {line}", age(timeout_ms)), next).with_code(TIMED_OUT));
         }
@@ -187,7 +187,7 @@ pub(crate) async fn drains(client: &Client, out: Output) -> Result<u8, Failure> 
             out!("{} (by {}: {})", drain_line(drain), drain.by, drain.reason);
         }
         if d.drains.is_empty() {
-            eprintln!("no drain stands");
+            eprintln!("no active drains");
         }
     })?;
     Ok(0)
@@ -214,10 +214,10 @@ pub(crate) async fn join_token(
 ) -> Result<u8, Failure> {
     let asked = JoinAsked { vantage: vantage.to_owned(), for_ms, reason: reason.to_owned() };
     let made: JoinToken = client.post("/v1/joins", &asked).await?;
-    // The token alone on stdout: `> FILE` keeps it; everything for people goes beside it.
+    // Print only the token on stdout, so that `> FILE` captures it. Instructions go to stderr.
     show(out, &made, |made| out!("{}", made.token))?;
     eprintln!(
-        "for vantage {} alone, once, at this server, until {}; on its machine, in a file of mode 0600:\n  \
+        "single-use token for vantage {}, valid at this server until {}; save it on the prober's host (mode 0600) and run:\n  \
          health-prober --name {} --gossip IP:7946 --keyring FILE --join-token TOKENFILE --state-dir DIR \
          --tls-cert FILE --tls-ca FILE --server https://SERVER:8401",
         made.vantage,
@@ -229,7 +229,7 @@ pub(crate) async fn join_token(
 
 pub(crate) async fn provider_api(client: &Client, out: Output, wish: &ProviderApi) -> Result<u8, Failure> {
     if let Some((provider, _)) = wish.provider.split_once('/') {
-        return Err(Failure::usage("an API is a provider's, not a region's", format!("name `{provider}`")));
+        return Err(Failure::usage("an API override applies to a provider, not a region", format!("use `{provider}`")));
     }
     let word = match (wish.trouble, wish.well) {
         (true, _) => "trouble",

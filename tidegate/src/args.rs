@@ -1,4 +1,4 @@
-//! The command tree: every verb and flag with its help. What the verbs do stands beside, by what they are about.
+//! The command tree: every command and flag with its help text.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -14,8 +14,8 @@ pub(crate) use tidegate_process::duration::parse_millis as duration_ms;
     name = "tidegate",
     version,
     about = "See, explain and steer where traffic goes",
-    after_help = "Exit codes: 0 done or no change, 1 failed, 2 usage, 3 changes pending, 4 denied by policy, 5 timed out, \
-                  6 unsafe.\nA code like TG-2001 is explained by `tidegate explain TG-2001`."
+    after_help = "Exit codes: 0 success or no change, 1 failed, 2 usage, 3 changes pending, 4 denied by policy, 5 timed out, \
+                  6 unsafe.\nTo look up an error code such as TG-2001, run `tidegate explain TG-2001`."
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -27,8 +27,8 @@ pub(crate) struct Cli {
 #[derive(Debug, Args, Clone)]
 #[command(mut_args(|arg| arg.global(true)))]
 pub(crate) struct Global {
-    /// Addresses of the servers' operator APIs, by commas. The first that can be reached is asked; where another server
-    /// drives, that one. A question that changes nothing goes to the next one after 3 s without an answer.
+    /// Comma-separated operator API URLs. The first reachable server is used, and a follower redirects to the leader.
+    /// Read-only requests try the next server after 3 s without a response.
     #[arg(
         long,
         global = true,
@@ -38,19 +38,19 @@ pub(crate) struct Global {
         default_value = "http://127.0.0.1:8400"
     )]
     pub(crate) server: Vec<String>,
-    /// File (mode 0600) that holds the token.
+    /// File (mode 0600) containing the access token.
     #[arg(long, global = true, env = "TIDEGATE_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// For servers at https://; the certificate may stand for a token.
+    /// TLS settings for https:// servers. A client certificate can replace the token.
     #[command(flatten)]
     pub(crate) tls: Access,
-    /// Send the token, or have an Envoy speak, in plain text beyond this machine: where the network itself is trusted.
+    /// Allow plaintext to other hosts, for the token or in a generated Envoy bootstrap. Use only on a trusted network.
     #[arg(long, global = true)]
     pub(crate) insecure_plaintext: bool,
-    /// Tables for people, JSON (versioned) for programs.
+    /// Output format: tables, or versioned JSON for scripts.
     #[arg(short, long, global = true, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
-    /// Show again every second until interrupted; for verbs that only read.
+    /// Refresh every second until interrupted. Read-only commands only.
     #[arg(short, long, global = true)]
     pub(crate) watch: bool,
 }
@@ -63,171 +63,173 @@ pub(crate) enum Output {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Ten lines: is anything down, who decided, is automation on, what does it wait for, what is not protected.
+    /// Show a summary: outages, the last decision, automation, pending moves and unprotected failure scenarios.
     Status,
-    /// What the electorate found, with evidence.
+    /// Show health verdicts and their evidence.
     Verdicts {
-        /// Endpoints and single votes too.
+        /// Include endpoints and individual votes.
         #[arg(long)]
         all: bool,
     },
-    /// Probers and servers: who is heard, who votes, and why not.
+    /// List probers and servers with their reachability and voting eligibility.
     Members,
-    /// Every edge and what it has acknowledged, with its own words where it refused.
+    /// List edges with the generations they acknowledged and any rejection errors.
     Edges,
-    /// Kubernetes clusters: whether their agents report, their pods and their free capacity.
+    /// List Kubernetes clusters with agent status, pods and free capacity.
     Clusters,
-    /// Workloads by cluster: wanted and ready pods, and any problem with its fix.
+    /// List workloads by cluster with desired and ready pods, and any problems.
     Workloads,
-    /// Replicated databases: who takes writes, how far the others are, and why nobody is promoted.
+    /// Show replicated databases: the primary, replication lag and failover blockers.
     Replicas {
-        /// Only this database.
+        /// Show only this database.
         #[arg(value_name = "DB")]
         database: Option<String>,
     },
-    /// Move a database's primary on purpose: writes pause, the whole log is handed over, nothing is lost.
+    /// Move a database's primary without data loss. Writes pause during the handover.
     Switchover {
         #[command(flatten)]
         order: DatabaseOrder,
-        /// A region, a provider or a member.
+        /// Target region, provider or member.
         #[arg(long, value_name = "PLACE")]
         to: String,
     },
-    /// Give a primary to a database that is BLOCKED, or whose primary is down while automation is paused.
+    /// Promote a standby when a database is BLOCKED, or its primary is down while automation is paused.
     Promote(Promote),
-    /// What every client group is told: shares by class and region.
+    /// Show each client group's traffic shares by class and region.
     Splits,
-    /// Why is it so: `service NAME`, `provider NAME`, `region PROVIDER/REGION`, `endpoint NAME`, `workload NAME`, `database NAME`, `decision ID`, `runbook NAME`, or an
-    /// error code.
+    /// Explain a `service NAME`, `provider NAME`, `region PROVIDER/REGION`, `endpoint NAME`, `workload NAME`,
+    /// `database NAME`, `decision ID`, `runbook NAME` or error code.
     Explain {
-        /// `service`, `provider`, `region`, `endpoint`, `workload`, `database`, `decision`, `runbook`, a code like TG-2001, or the runbook's path as an alert
-        /// names it.
+        /// `service`, `provider`, `region`, `endpoint`, `workload`, `database`, `decision`, `runbook`, an error code
+        /// such as TG-2001, or a runbook path from an alert.
         about: String,
-        /// Its name or id.
+        /// Name or ID of the subject.
         name: Option<String>,
     },
-    /// What if a place is lost, or dearer? Of what runs now, or of configuration files: what would follow.
+    /// Preview the effect of losing a provider or region, or of a price change.
     Plan {
-        /// A configuration directory instead of a server: offline, from the layout that stands when all is well.
+        /// Plan offline from this configuration directory, starting with everything healthy, instead of querying a
+        /// server.
         #[arg(long, value_name = "DIR")]
         config: Option<PathBuf>,
-        /// `aws` or `gcp/europe-west4`; may be repeated: lost together.
+        /// Provider or region to lose, such as `aws` or `gcp/europe-west4`. Repeat to lose several together.
         #[arg(long, value_name = "PLACE", required_unless_present_any = ["config", "price"])]
         lose: Vec<String>,
-        /// `azure/westeurope=3x` or `aws=0.5x`: its machines, spot and on demand; may be repeated. Needs a server's prices and books.
+        /// Scale spot and on-demand instance prices, such as `azure/westeurope=3x` or `aws=0.5x`. Repeatable. Requires
+        /// a server.
         #[arg(long, value_name = "PLACE=FACTOR", conflicts_with = "config", value_parser = crate::plan::price)]
         price: Vec<String>,
     },
-    /// Money and carbon: what each place would cost, what was paid, where the figures come from.
+    /// Show cost and carbon by region, spending, and the sources of the figures.
     #[command(subcommand)]
     Cost(crate::cost::CostVerb),
-    /// Notices of eviction: a machine is emptied before its provider takes it away.
+    /// Manage eviction notices, which take traffic off an instance before its provider reclaims it.
     #[command(subcommand)]
     Notice(crate::notice::NoticeVerb),
-    /// Take traffic off a place, in steps under the share cap.
+    /// Move traffic off a provider or region, in steps limited by the share cap.
     Drain(Drain),
-    /// Let a place fill again, by the slow ramp.
+    /// Return traffic to a provider or region, using the slow ramp.
     Restore {
-        /// `aws` or `aws/us-east-1`.
+        /// Provider or region, such as `aws` or `aws/us-east-1`.
         place: String,
-        /// Only this service; without it, all.
+        /// Restore only this service instead of all.
         #[arg(long)]
         service: Option<String>,
-        /// Why; stands in the audit.
+        /// Reason, recorded in the audit log.
         #[arg(long)]
         reason: String,
-        /// Only say what would happen.
+        /// Preview the result without changing anything.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Standing drains and how far they are.
+    /// List active drains and their progress.
     Drains,
-    /// Hold, release or abandon the ramps under way.
+    /// Pause, resume or abort the running ramps.
     Ramp {
         #[arg(value_enum)]
         action: RampAction,
-        /// Why; stands in the audit.
+        /// Reason, recorded in the audit log.
         #[arg(long)]
         reason: String,
     },
-    /// A token that lets one new prober in, once: it comes by the gossip's keyring with it. Shown once.
+    /// Create a single-use token that lets a new prober fetch the gossip keyring. The token is shown only once.
     JoinToken {
-        /// The vantage that it will be, as the configuration names it.
+        /// The prober's vantage name in the configuration.
         vantage: String,
-        /// Open for so long: `30m`, `1h`; a day at most.
+        /// Token lifetime, such as `30m` or `1h`; at most one day.
         #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms, default_value = "1h")]
         lasting_ms: u64,
-        /// Why; stands in the audit.
+        /// Reason, recorded in the audit log.
         #[arg(long)]
         reason: String,
     },
-    /// What is known of a provider itself.
+    /// Override the status of a provider.
     #[command(subcommand)]
     Provider(ProviderVerb),
-    /// What the servers have recorded, as a file.
+    /// Back up the store or verify a backup.
     #[command(subcommand)]
     Store(StoreVerb),
-    /// The switch for automation.
+    /// Pause or resume automatic traffic moves.
     Automation {
         #[arg(value_enum)]
         action: SwitchAction,
-        /// Which half.
+        /// Kind of automation to pause or resume.
         #[arg(long, value_enum, default_value_t = Half::All)]
         only: Half,
-        /// Ends by itself: `30m`, `2h`.
+        /// End the pause automatically after this long, such as `30m` or `2h`.
         #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
         lasting_ms: Option<u64>,
-        /// Why; stands in the audit.
+        /// Reason, recorded in the audit log.
         #[arg(long)]
         reason: String,
     },
-    /// What happened, newest last.
+    /// Show recent events, oldest first.
     Events {
-        /// Stay and show what comes.
+        /// Keep running and print new events.
         #[arg(long)]
         follow: bool,
-        /// Only so many of the newest.
+        /// Number of recent events to show.
         #[arg(long, default_value_t = 50)]
         last: usize,
-        /// Only what was refused: to a person by a rule or a role, or by an edge.
+        /// Show only denied operator requests and resources rejected by edges.
         #[arg(long)]
         denied: bool,
     },
-    /// Acts of people, and whether the journal's hash chain holds.
+    /// Show operator actions and verify the journal's hash chain.
     Audit,
-    /// All decisions on record.
+    /// List recorded decisions.
     Decisions,
-    /// Runs a recorded decision again and compares the bytes; `all` for every decision.
+    /// Rerun a recorded decision and check that the output is byte-identical.
     Replay {
-        /// Decision id, or `all`.
+        /// Decision ID, or `all` for every decision.
         id: String,
     },
-    /// Configuration: check, reload, schema.
+    /// Check, compare, apply and roll back the configuration.
     #[command(subcommand)]
     Config(ConfigVerb),
-    /// Replays traces under a policy, beside simpler rules and the best in hindsight.
+    /// Replay recorded traces under a policy, and compare it with baseline policies and the best result in hindsight.
     Backtest(crate::backtest::command::Backtest),
-    /// Policy: check, test, diff.
+    /// Check, test and compare policies.
     #[command(subcommand)]
     Policy(PolicyVerb),
-    /// Writes a bootstrap for an edge.
+    /// Generate a bootstrap file for an edge.
     #[command(subcommand)]
     Bootstrap(BootstrapVerb),
-    /// Databases that Patroni runs.
+    /// Work with databases managed by Patroni.
     #[command(subcommand)]
     Patroni(crate::patroni::command::PatroniVerb),
-    /// Certificates for people without a PKI of their own.
+    /// Create and rotate certificates, if you have no PKI of your own.
     #[command(subcommand)]
     Pki(PkiVerb),
-    /// Graded checks of the running system.
+    /// Run health checks on the running system.
     Check {
-        /// Try until all pass or so long: `60s`.
+        /// Retry until all checks pass, for at most this long, such as `60s`.
         #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
         wait: Option<u64>,
     },
-    /// Versions of this command and of the servers; warns where the servers' are mixed.
+    /// Show client and server versions, and warn if the servers' versions differ.
     Version,
-    /// Shell completions.
+    /// Generate shell completions.
     Completions {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
@@ -236,16 +238,16 @@ pub(crate) enum Verb {
 
 #[derive(Debug, Args)]
 pub(crate) struct DatabaseOrder {
-    /// The database.
+    /// Database name.
     #[arg(value_name = "DB")]
     pub(crate) database: String,
-    /// Why; stands in the audit.
+    /// Reason, recorded in the audit log.
     #[arg(long, required_unless_present = "dry_run")]
     pub(crate) reason: Option<String>,
-    /// Only say what would happen.
+    /// Preview the result without changing anything.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Stop waiting for the new primary after so long; the server goes on.
+    /// Stop waiting for the new primary after this long. The server continues regardless.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "90s")]
     pub(crate) timeout: u64,
 }
@@ -254,17 +256,17 @@ pub(crate) struct DatabaseOrder {
 pub(crate) struct Promote {
     #[command(flatten)]
     pub(crate) order: DatabaseOrder,
-    /// A region, a provider or a member; without it, the most advanced member.
+    /// Target region, provider or member. Defaults to the most up-to-date member.
     #[arg(long, value_name = "PLACE")]
     pub(crate) to: Option<String>,
-    /// Accept the loss of acknowledged writes. Never lifts a forbidden place, nor an unproven fence. For an admin.
+    /// Accept the loss of acknowledged writes. Never bypasses residency or fencing. Requires the admin role.
     #[arg(long, requires = "loss_bound")]
     pub(crate) break_glass: bool,
-    /// With --break-glass: the lag that is accepted, as in `30s`, or `unknown` for whatever is missing.
+    /// With --break-glass: the maximum replication lag to accept, such as `30s`, or `unknown` for any loss.
     #[arg(long, value_name = "DURATION", value_parser = accepted_loss, requires = "break_glass")]
     pub(crate) loss_bound: Option<AcceptedLoss>,
-    /// After a restore of the store: vouch that this member, which cannot be heard, never comes back with its data. For an admin;
-    /// may be repeated.
+    /// After a store restore, attest that this unreachable member will never return with its data. Repeatable. Requires
+    /// the admin role.
     #[arg(long, value_name = "MEMBER", conflicts_with_all = ["to", "break_glass"])]
     pub(crate) destroyed: Vec<String>,
 }
@@ -275,68 +277,68 @@ fn accepted_loss(text: &str) -> Result<AcceptedLoss, DurationError> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Drain {
-    /// `aws` or `aws/us-east-1`.
+    /// Provider or region, such as `aws` or `aws/us-east-1`.
     pub(crate) place: String,
-    /// Only this service; without it, all.
+    /// Drain only this service instead of all.
     #[arg(long)]
     pub(crate) service: Option<String>,
-    /// Ends by itself: `2h`.
+    /// End the drain automatically after this long, such as `2h`.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
     pub(crate) lasting_ms: Option<u64>,
-    /// Why; stands in the audit.
+    /// Reason, recorded in the audit log.
     #[arg(long)]
     pub(crate) reason: String,
-    /// Only say what would happen.
+    /// Preview the result without changing anything.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Return when the place sees no new request and its streams have ended or the grace is over.
+    /// Wait until no new requests arrive there and open streams have ended or the grace period is over.
     #[arg(long)]
     pub(crate) wait: bool,
-    /// For open streams: `5m`.
+    /// Grace period for open streams.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "5m")]
     pub(crate) grace: u64,
-    /// With --wait: give up after so long.
+    /// With --wait: stop waiting after this long.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "30m")]
     pub(crate) timeout: u64,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProviderVerb {
-    /// Says how the provider's own API is (launching machines, changing load balancers), over what the probes see: in
-    /// trouble, nothing but safety moves changes what the provider carries.
+    /// Override the probed health of a provider's API (launching instances, changing load balancers). While it is
+    /// impaired, only safety moves change the provider's traffic.
     Api(ProviderApi),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreVerb {
-    /// Writes all of it into a new file while the servers go on: journal, decisions, plan, drains, configuration.
-    /// `xds-server --restore FILE` makes a store of it.
+    /// Back up the journal, decisions, plan, drains and configuration while the servers keep running. Restore with
+    /// `xds-server --restore FILE`.
     Backup {
-        /// Must not be there yet.
+        /// Output file. Must not exist.
         file: PathBuf,
     },
-    /// Reads a backup to its end and says what is in it; no server is asked.
+    /// Verify a backup file and summarize its contents. Needs no server.
     Verify { file: PathBuf },
 }
 
 #[derive(Debug, Args)]
 #[command(group(clap::ArgGroup::new("word").required(true).args(["trouble", "well", "forget"])))]
 pub(crate) struct ProviderApi {
-    /// `aws`.
+    /// Provider name, such as `aws`.
     pub(crate) provider: String,
-    /// It is in trouble.
+    /// Mark the API as impaired.
     #[arg(long)]
     pub(crate) trouble: bool,
-    /// It is well, whatever the probes see.
+    /// Mark the API as healthy, regardless of the probes.
     #[arg(long)]
     pub(crate) well: bool,
-    /// What was said before no longer counts; the probes are heard again.
+    /// Clear the override and use the probes again.
     #[arg(long)]
     pub(crate) forget: bool,
-    /// For how long the word counts: `30m`, `2h`, 7d at most.
+    /// Duration of the override, such as `30m` or `2h`; at most 7d.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms, default_value = "4h")]
     pub(crate) lasting_ms: u64,
-    /// Why; stands in the audit.
+    /// Reason, recorded in the audit log.
     #[arg(long)]
     pub(crate) reason: String,
 }
@@ -363,11 +365,11 @@ pub(crate) enum Half {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigVerb {
-    /// Reports every fault of a configuration directory, and which losses the fleet can tell.
+    /// Validate a configuration directory and report which failures the fleet can detect.
     Check { dir: PathBuf },
-    /// The server takes a directory, whole or not at all.
+    /// Apply a configuration atomically to all edges, without a canary.
     Reload {
-        /// Directory to send; without it the server reads its own again.
+        /// Directory to send. By default the server rereads its own.
         #[arg(long)]
         dir: Option<PathBuf>,
         /// Allow dropping a class or more than a quarter of the endpoints.
@@ -376,53 +378,54 @@ pub(crate) enum ConfigVerb {
         /// Allow a revision under which a loss has no authorised plan.
         #[arg(long)]
         accept_gap: bool,
-        /// Only say what would happen.
+        /// Preview the result without changing anything.
         #[arg(long)]
         dry_run: bool,
-        /// Why; stands in the audit.
+        /// Reason, recorded in the audit log.
         #[arg(long)]
         reason: String,
     },
-    /// What a directory changes of what runs, or of another directory; what may now be somewhere new is marked. Exit code 3:
-    /// something changes.
+    /// Compare a directory with the active configuration or another directory, highlighting widened residency. Exits
+    /// with 3 if they differ.
     Diff {
-        /// The directory; with a second one, what that would replace.
+        /// The directory to compare. With NEW, this is the old configuration.
         #[arg(value_name = "DIR")]
         old: PathBuf,
-        /// Compare with this one instead of what runs: no server is needed.
+        /// Compare DIR with this directory instead of the active configuration. Needs no server.
         #[arg(value_name = "NEW")]
         new: Option<PathBuf>,
     },
-    /// Sends a directory: shows what changes and asks, lets one edge try it, then gives it to all, or takes it back and says why.
+    /// Roll out a directory: show the changes, ask for confirmation, run a canary on one edge, then apply it to all
+    /// edges or roll it back.
     Apply {
-        /// The directory.
+        /// Configuration directory.
         dir: PathBuf,
         #[command(flatten)]
         how: Sending,
     },
-    /// Configurations that were sent: when, by whom, what they changed, what came of them.
+    /// List past rollouts with their time, author, changes and outcome.
     History,
-    /// Takes back what an edge is trying; where none is, sends an earlier revision the same way as a new one.
+    /// Roll back the running canary or, if there is none, roll out an earlier revision.
     Rollback {
-        /// Revision or number, as `config history` names it; without it, the one before the one that runs.
+        /// Revision or rollout number from `config history`. Defaults to the one before the active revision.
         revision: Option<String>,
         #[command(flatten)]
         how: Sending,
     },
-    /// The JSON schema of the configuration.
+    /// Print the configuration's JSON schema.
     Schema,
 }
 
-/// How a configuration is sent.
+/// Rollout options.
 #[derive(Debug, Args)]
 pub(crate) struct Sending {
-    /// The edge that tries it; without it, one with few requests.
+    /// Edge to use as the canary. Defaults to one with little traffic.
     #[arg(long, value_name = "NODE", conflicts_with = "at_once")]
     pub(crate) edge: Option<String>,
-    /// Give it to all edges at once: nobody tries it first.
+    /// Apply to all edges at once, without a canary.
     #[arg(long)]
     pub(crate) at_once: bool,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long)]
     pub(crate) yes: bool,
     /// Allow dropping a class or more than a quarter of the endpoints.
@@ -431,91 +434,90 @@ pub(crate) struct Sending {
     /// Allow a revision under which a loss has no authorised plan.
     #[arg(long)]
     pub(crate) accept_gap: bool,
-    /// Only say what would happen. Exit code 3: something changes.
+    /// Preview the result without changing anything. Exits with 3 if there are changes.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Why; stands in the audit.
+    /// Reason, recorded in the audit log.
     #[arg(long)]
     pub(crate) reason: String,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyVerb {
-    /// Compiles the policy of a configuration directory, runs its tests, shows what it denies.
+    /// Compile a configuration directory's policy, run its tests and show what it denies.
     Check { dir: PathBuf },
-    /// Runs the tests of a policy.
+    /// Run a policy's tests.
     Test {
-        /// NAME.rego with NAME_test.rego beside it, a folder of such files, or a configuration directory.
+        /// A NAME.rego file with NAME_test.rego next to it, a directory of such files, or a configuration directory.
         #[arg(default_value = ".")]
         path: PathBuf,
-        /// Only tests whose name contains this.
+        /// Run only tests whose name contains this text.
         #[arg(long, value_name = "TEXT")]
         run: Option<String>,
     },
-    /// Which permissions widen from one policy to another, and which decisions of a month differ.
+    /// Compare two policies: which permissions widen, and which decisions differ over a month.
     Diff(crate::backtest::command::PolicyDiff),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BootstrapVerb {
-    /// For a real Envoy: delta ADS from all servers.
+    /// Generate an Envoy bootstrap that uses delta ADS from all servers.
     Envoy(BootstrapEnvoy),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct BootstrapEnvoy {
-    /// Node id, unique.
+    /// Unique node ID.
     #[arg(long)]
     pub(crate) node: String,
-    /// Client group.
+    /// The edge's client group.
     #[arg(long)]
     pub(crate) group: String,
-    /// `host:port` of an xDS server, as often as there are servers: when one is away, Envoy tries the next within a
-    /// second. With --tls-cert and --tls-ca, files on Envoy's machine, it speaks TLS: run this there, for two small
-    /// files are written beside the certificate, by which Envoy follows it when it is renewed.
+    /// `host:port` of an xDS server. Repeat for each server; Envoy fails over to the next within a second. With
+    /// --tls-cert and --tls-ca, Envoy uses TLS. In that case run this on Envoy's host, because it writes two small
+    /// files next to the certificate that let Envoy reload it on renewal.
     #[arg(long = "xds", required = true)]
     pub(crate) xds: Vec<String>,
-    /// `host:port` of Envoy's admin page.
+    /// `host:port` of Envoy's admin interface.
     #[arg(long, default_value = "127.0.0.1:9901")]
     pub(crate) admin: String,
-    /// Writes the group's present resources into this directory as files, and a bootstrap that reads these instead of
-    /// asking a server: for an Envoy that must start while no server is there. It follows no verdict until they are
-    /// written again.
+    /// Write the group's current resources to this directory and generate a bootstrap that reads them, for an Envoy
+    /// that must start without a server. Its routing stays fixed until the files are rewritten.
     #[arg(long = "static")]
     pub(crate) static_dir: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PkiVerb {
-    /// Makes an authority: `ca.pem`, which every part trusts, and `ca.key`, which never leaves your hands.
+    /// Create a CA: `ca.pem`, which every component trusts, and `ca.key`, which must stay private.
     Init {
-        /// Directory of the authority, made if it is not there.
+        /// CA directory. Created if missing.
         #[arg(long, default_value = "pki")]
         dir: PathBuf,
-        /// What all names in the certificates begin with; one for each Tidegate.
+        /// Trust domain that prefixes all certificate names. Use one per Tidegate installation.
         #[arg(long, value_name = "DOMAIN", default_value = "tidegate.internal")]
         trust_domain: String,
-        /// How long it lasts.
+        /// Validity in days.
         #[arg(long, default_value_t = AUTHORITY_DAYS)]
         days: u32,
     },
-    /// Makes a certificate for one part; its key is in the same file.
+    /// Issue a certificate for one component, with its key in the same file.
     Issue(PkiIssue),
-    /// Renews certificates; without a file those that have less than a third of their life left. Each keeps its file's
-    /// name.
+    /// Renew certificates in place. By default, renews those with less than a third of their lifetime left.
     Rotate {
-        /// Certificates to renew in any case.
+        /// Certificates to renew regardless of their remaining lifetime.
         file: Vec<PathBuf>,
         /// Renew every certificate in the directory.
         #[arg(long, conflicts_with = "file")]
         all: bool,
-        /// Instead, one of three steps to a new authority, of which every part must have the files before the next.
+        /// Run one of the three steps of a CA rotation instead. Distribute the files to every component before the next
+        /// step.
         #[arg(long, value_enum, conflicts_with_all = ["file", "all", "days"])]
         authority: Option<AuthorityStep>,
-        /// Directory of the authority.
+        /// CA directory.
         #[arg(long, default_value = "pki")]
         dir: PathBuf,
-        /// Another life than before.
+        /// New validity in days. Defaults to the previous validity.
         #[arg(long)]
         days: Option<u32>,
     },
@@ -523,32 +525,32 @@ pub(crate) enum PkiVerb {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum AuthorityStep {
-    /// A new one is trusted beside the old.
+    /// Trust a new CA alongside the old one.
     Add,
-    /// The new one signs; both are trusted.
+    /// Sign with the new CA while trusting both.
     Use,
-    /// The old one is trusted no more.
+    /// Stop trusting the old CA.
     Drop,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct PkiIssue {
-    /// `server` for an xds-server, `prober`, `edge` for the Envoys and edge-proxies of a client group, or `operator` for a
-    /// person or program that uses this command.
+    /// Certificate role: `server` for an xds-server, `prober`, `edge` for a client group's Envoys and edge-proxies, or
+    /// `operator` for a user or program that runs this command.
     #[arg(value_parser = PossibleValuesParser::new(Part::ALL.map(Part::word)).try_map(|word| word.parse::<Part>()))]
     pub(crate) part: Part,
-    /// Its name: of a prober that of its vantage, of an edge that of its client group.
+    /// Certificate name. For a prober, its vantage; for an edge, its client group.
     pub(crate) name: String,
-    /// Host name or IP address by which others call the server; repeat it. Its machine's own are in it always.
+    /// Host name or IP address that clients use to reach the server. Repeatable. Loopback names are always included.
     #[arg(long, value_name = "HOST")]
     pub(crate) san: Vec<String>,
-    /// How long it lasts.
+    /// Validity in days.
     #[arg(long, default_value_t = DAYS)]
     pub(crate) days: u32,
-    /// Directory of the authority.
+    /// CA directory.
     #[arg(long, default_value = "pki")]
     pub(crate) dir: PathBuf,
-    /// File to write; without it NAME.pem in the directory. One that is there is never overwritten.
+    /// Output file; defaults to NAME.pem in the CA directory. An existing file is never overwritten.
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
 }

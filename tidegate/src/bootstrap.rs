@@ -1,4 +1,4 @@
-//! A bootstrap for a real Envoy, on stdout; with `--static`, the last good resources as files beside it.
+//! Prints an Envoy bootstrap. With `--static`, also writes the current resources as files.
 
 use crate::args::{BootstrapEnvoy, Global};
 use crate::failure::{Failure, TIMED_OUT};
@@ -15,25 +15,24 @@ use tidegate_translate::bootstrap::{HostPort, Params, Source, Tls, envoy as docu
 use tidegate_xds::TypeUrl;
 use tidegate_xds::client::{AdsClient, ClientConfig, ClientEvent, Connect, NodeIdentity};
 
-/// Patience for the resources of one group.
+/// Timeout for fetching one group's resources.
 const PULL: Duration = Duration::from_secs(10);
 
 pub(crate) async fn envoy(wish: &BootstrapEnvoy, global: &Global) -> Result<u8, Failure> {
     let servers = wish.xds.iter().map(|s| host_port("--xds", s)).collect::<Result<Vec<_>, _>>()?;
-    // Whoever asks for plain text gets it, whatever certificate the command itself has.
+    // An explicit request for plaintext overrides the command's own certificate.
     let access = if global.insecure_plaintext { &Access::default() } else { &global.tls };
     let identity = Identity::open(access, Part::Edge, Some(&wish.group))?;
     let far = wish.xds.iter().find(|s| !is_near(s));
     if let Some(far) = far.filter(|_| identity.is_none() && !global.insecure_plaintext) {
         return Err(Failure::usage(
-            format!("--xds {far}: not on this machine, and Envoy would speak plain text to it"),
-            "name the edge's certificate with --tls-cert and --tls-ca, or say --insecure-plaintext where the network itself \
-             is trusted",
+            format!("--xds {far}: Envoy would use plaintext to another host"),
+            "pass the edge's certificate with --tls-cert and --tls-ca, or use --insecure-plaintext on a trusted network",
         ));
     }
     if servers.len() == 1 && wish.static_dir.is_none() {
         eprintln!(
-            "tidegate: only one server is named: an Envoy that restarts while it is away serves nothing; name two with --xds"
+            "tidegate: only one server given: an Envoy that restarts while it is down serves nothing; pass --xds at least twice"
         );
     }
     let source = match &wish.static_dir {
@@ -56,24 +55,24 @@ pub(crate) async fn envoy(wish: &BootstrapEnvoy, global: &Global) -> Result<u8, 
         source,
     };
     let text =
-        serde_json::to_string_pretty(&document(&params)).map_err(|e| Failure::new(format!("no JSON: {e}"), ""))?;
+        serde_json::to_string_pretty(&document(&params)).map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
     out!("{text}");
     Ok(0)
 }
 
 fn host_port(flag: &str, text: &str) -> Result<HostPort, Failure> {
-    let bad = || Failure::usage(format!("{flag} `{text}` is no host:port"), "write it as in 10.0.0.1:8401");
+    let bad = || Failure::usage(format!("{flag} `{text}` is not a valid host:port"), "use a form like 10.0.0.1:8401");
     let (host, port) = text.rsplit_once(':').ok_or_else(bad)?;
     let port = port.parse().ok().filter(|p| *p != 0).ok_or_else(bad)?;
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     if host.is_empty() { Err(bad()) } else { Ok(HostPort { host, port }) }
 }
 
-/// Envoy's way to its certificates: they stay where they are, and the files that lead to them come beside them.
+/// Builds Envoy's TLS settings, and writes the secret files that point to the certificates next to them.
 fn tls(access: &Access, identity: &Identity) -> Result<Tls, Failure> {
     let whole = |file: Option<&PathBuf>| {
         let file = std::path::absolute(file.map_or(Path::new(""), PathBuf::as_path));
-        file.map_err(|e| Failure::usage(format!("the way to a certificate: {e}"), "write it from / on"))
+        file.map_err(|e| Failure::usage(format!("invalid certificate path: {e}"), "use an absolute path"))
     };
     let (certificate, ca) = (whole(access.tls_cert.as_ref())?, whole(access.tls_ca.as_ref())?);
     let key = whole(access.tls_key.as_ref().or(access.tls_cert.as_ref()))?;
@@ -86,12 +85,12 @@ fn tls(access: &Access, identity: &Identity) -> Result<Tls, Failure> {
     Ok(tls)
 }
 
-/// What the group's Envoys are served now, asked for as one of them would.
+/// Fetches the resources currently served to the group, acting as one of its Envoys.
 async fn pull(wish: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<GroupResources, Failure> {
     let failed = |e: &dyn std::fmt::Display| {
         Failure::new(
-            format!("the resources could not be pulled: {e}"),
-            "is the server up, and --group one of its client groups?",
+            format!("cannot fetch the resources: {e}"),
+            "check that the server is running and that --group is one of its client groups",
         )
     };
     let node = NodeIdentity {
@@ -146,7 +145,7 @@ async fn pull(wish: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
     decode(&held).map_err(|e| failed(&e))
 }
 
-/// Every cluster has its endpoints, every listener its routes.
+/// Whether every cluster has its endpoints and every listener its routes.
 fn whole(held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> bool {
     let covered = |of: TypeUrl, by: TypeUrl| {
         held.get(&of).is_some_and(|of| held.get(&by).is_some_and(|by| of.keys().all(|name| by.contains_key(name))))
@@ -166,7 +165,7 @@ fn decode(held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> Result<GroupRe
             .collect()
     }
     Ok(GroupResources {
-        // The files speak in names; the index means nothing outside the server.
+        // The files use names. The index has no meaning outside the server.
         group: GroupIx(0),
         clusters: of(held, TypeUrl::Cds)?,
         endpoints: of(held, TypeUrl::Eds)?,
@@ -175,10 +174,10 @@ fn decode(held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> Result<GroupRe
     })
 }
 
-/// Each file whole or not at all: written aside, then renamed, which is also what Envoy watches for.
+/// Writes each file atomically by renaming it into place, which is also the event that Envoy watches for.
 fn write(dir: &Path, all: &[(&str, Vec<u8>)]) -> Result<(), Failure> {
     let failed = |path: &Path, e: std::io::Error| {
-        Failure::new(format!("{}: {e}", path.display()), "name a directory that can be written")
+        Failure::new(format!("{}: {e}", path.display()), "use a writable directory")
     };
     std::fs::create_dir_all(dir).map_err(|e| failed(dir, e))?;
     for (name, bytes) in all {

@@ -1,6 +1,7 @@
-//! Speaks HTTP/JSON to the servers.
+//! HTTP/JSON client for the operator API.
 //!
-//! Refuses to send a token in plain text to another machine, unless that is meant, and to follow a server from TLS to plain text.
+//! It never sends a token in plaintext to another host unless told to, and never follows a redirect from TLS to
+//! plaintext.
 
 use crate::args::Global;
 use crate::failure::Failure;
@@ -16,9 +17,9 @@ use tidegate_identity::{Identity, explained, is_near, refuse_plain_text, told, w
 use tidegate_process::secret::{self, SecretError};
 use tokio::time::timeout;
 
-/// A read that a server takes and does not begin to answer within this time is put to the next one.
+/// A read moves on to the next server if the response does not start within this time.
 const NEXT: Duration = Duration::from_secs(3);
-/// The last one may take longer: where the store is away, servers answer late.
+/// Timeout for the last server, longer because servers respond slowly while the store is unavailable.
 const LAST: Duration = Duration::from_secs(10);
 
 pub(crate) struct Client {
@@ -28,14 +29,14 @@ pub(crate) struct Client {
     insecure_plaintext: bool,
 }
 
-/// What one server came to.
+/// The outcome of a request to one server.
 enum Asked {
     Answered(Response),
-    /// It could not be reached, or did not answer a read: another may be asked.
+    /// Unreachable, or a read timed out. Another server may be tried.
     Away(Failure),
-    /// It decides nothing now and sees nobody who does, so it did nothing: another may see more.
+    /// The server is not ready or knows no leader, and did nothing. Another server may be tried.
     Idle(Failure),
-    /// It follows; the server of this address drives.
+    /// The server is a follower, and this is the leader's address.
     Elsewhere(String),
 }
 
@@ -43,19 +44,19 @@ impl Client {
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
         let read = |file| read_secret(file, "token file", "--token-file or TIDEGATE_TOKEN_FILE");
         let token = global.token_file.as_deref().map(read).transpose()?;
-        // A redirect would take the token along.
+        // Following a redirect would forward the token.
         let http = reqwest::Client::builder().redirect(Policy::none());
         let mut http = http.connect_timeout(Duration::from_secs(3)).no_proxy();
         if let Some(identity) = Identity::of_anybody(&global.tls)? {
             http = http.tls_backend_preconfigured(identity.http_client()?);
         }
-        let http = http.build().map_err(|e| Failure::new(format!("no HTTP client: {e}"), ""))?;
+        let http = http.build().map_err(|e| Failure::new(format!("cannot create the HTTP client: {e}"), ""))?;
         let servers = global.server.iter().map(|s| s.trim_end_matches('/').to_owned()).collect();
         Ok(Self { http, servers, token, insecure_plaintext: global.insecure_plaintext })
     }
 
-    /// Asks one server after the other until one can be reached, and then whoever that one says drives. What only `reads` is also
-    /// asked of the next one when nobody answers it.
+    /// Tries each server until one is reachable, then follows its redirect to the leader. If `reads` is set, a timeout
+    /// also moves on to the next server.
     async fn send(&self, reads: bool, make: impl Fn(&str) -> RequestBuilder) -> Result<Response, Failure> {
         let (mut away, mut idle) = (None, None);
         let last = self.servers.len().saturating_sub(1);
@@ -67,25 +68,26 @@ impl Client {
                 Asked::Idle(failure) => idle = Some(failure),
                 Asked::Elsewhere(driver) => {
                     let driver = onward(&self.servers, server, driver.trim_end_matches('/'))?;
-                    eprintln!("{server} follows; asking {driver}");
+                    eprintln!("{server} is a follower; using {driver}");
                     return match self.ask(driver, reads.then_some(LAST), &make).await? {
                         Asked::Answered(response) => Ok(response),
                         Asked::Away(failure) | Asked::Idle(failure) => Err(failure),
                         Asked::Elsewhere(_) => {
-                            Err(Failure::new("another server is taking over", "try again in a few seconds").retryable())
+                            Err(Failure::new("the leader is changing", "try again in a few seconds").retryable())
                         }
                     };
                 }
             }
         }
-        let unnamed = || Failure::usage("no server is named", "name one with --server or TIDEGATE_SERVER");
-        // One that answers knows more of what is wrong.
+        let unnamed = || Failure::usage("no server specified", "set --server or TIDEGATE_SERVER");
+        // Prefer the error from a server that responded, which is more informative.
         Err(idle.or(away).unwrap_or_else(unnamed))
     }
 
-    /// Refuses to send the token to `server` where others could read it, unless that is meant.
+    /// Fails if the token would reach `server` in plaintext over the network, unless that is allowed.
     fn may_be_told(&self, server: &str) -> Result<(), Failure> {
-        // What is no URL is refused when the request is made. One that a server wrote may look nearer than it is: this is what is called.
+        // An invalid URL fails when the request is made. Check the parsed URL, because one supplied by a server may
+        // only look local.
         let far = Url::parse(server).is_ok_and(|url| url.scheme() != "https" && !is_near(url.as_str()));
         if self.token.is_some() && far {
             refuse_plain_text(&[format!("the token to {server}")], self.insecure_plaintext)?;
@@ -93,7 +95,7 @@ impl Client {
         Ok(())
     }
 
-    /// `patience` is how long the answer to a read may take to begin; none: it is a write.
+    /// `patience` is the time allowed for a read's response to start; `None` for a write.
     async fn ask(
         &self,
         server: &str,
@@ -105,22 +107,23 @@ impl Client {
             Some(token) => make(server).bearer_auth(token),
             None => make(server),
         };
-        let live = "name a live server with --server or TIDEGATE_SERVER; the edges go on without one";
+        let live = "point --server or TIDEGATE_SERVER at a running server; edges keep serving without one";
         let limit = patience.unwrap_or(Duration::MAX);
         let Ok((sent, untrusted)) = timeout(limit, told(request.send())).await else {
-            let why = format!("server {server}: it takes the question and has not answered within {limit:?}");
+            let why = format!("server {server}: connected, but no response within {limit:?}");
             return Ok(Asked::Away(Failure::new(why, live).retryable()));
         };
         let response = match sent {
             Ok(response) => response,
             Err(e) => {
-                let why = if e.is_connect() { "nothing answers there" } else { "the request broke off" };
+                let why = if e.is_connect() { "cannot connect" } else { "the request was interrupted" };
                 let causes = whole(&e);
                 let meaning = Some(explained(&causes)).filter(|meaning| *meaning != causes);
                 let refused = untrusted.or(meaning);
-                // What broke off may have been done: it is not asked of another. Who refused the connection has done nothing.
+                // An interrupted write may have been applied, so it is not retried elsewhere. A refused connection
+                // applied nothing.
                 let in_doubt = patience.is_none() && !e.is_connect() && refused.is_none();
-                let next = if in_doubt { "it may have been done: look at `tidegate audit` first" } else { live };
+                let next = if in_doubt { "the request may have been applied: check `tidegate audit` before retrying" } else { live };
                 let why = refused.unwrap_or_else(|| format!("{why} ({causes})"));
                 let failure = Failure::new(format!("server {server}: {why}"), next).retryable();
                 return if e.is_connect() || patience.is_some() { Ok(Asked::Away(failure)) } else { Err(failure) };
@@ -139,14 +142,14 @@ impl Client {
             Ok(error) => Err(Failure::from(error)),
             Err(_) => Err(Failure::new(
                 format!("server {server} answered {status}: {}", body.trim()),
-                "is this a Tidegate server?",
+                "check that this is a Tidegate server",
             )),
         }
     }
 
     async fn read<T: DeserializeOwned>(&self, response: Response) -> Result<T, Failure> {
         response.json().await.map_err(|e| {
-            Failure::new(format!("the server's answer cannot be read: {e}"), "are server and command of one version?")
+            Failure::new(format!("cannot parse the server's response: {e}"), "check that the server and this command have the same version")
         })
     }
 
@@ -167,7 +170,7 @@ impl Client {
         self.read(response).await
     }
 
-    /// Hands what comes to `each`, piece by piece. What broke off on the way is an error.
+    /// Streams the response body to `each`. An interrupted stream is an error.
     pub(crate) async fn download(
         &self,
         path: &str,
@@ -177,25 +180,24 @@ impl Client {
         let mut stream = response.bytes_stream();
         while let Some(piece) = stream.next().await {
             let piece = piece.map_err(|e| {
-                let next = "the server's log says why; nothing was kept, run it again";
-                Failure::new(format!("what the server sends broke off: {e}"), next).retryable()
+                let next = "nothing was saved; check the server log and run the command again";
+                Failure::new(format!("the download was interrupted: {e}"), next).retryable()
             })?;
             each(&piece).map_err(|e| {
-                Failure::new(format!("what came cannot be written: {e}"), "make room, or name another disk")
+                Failure::new(format!("cannot write the download: {e}"), "free up space, or use another disk")
             })?;
         }
         Ok(())
     }
 
-    /// Hands every event line to `each` until the stream ends, by the server's will or not: a stream that was asked to
-    /// stay has broken off whenever it ends.
+    /// Passes each event to `each` until the stream ends. When following, any end of the stream is an interruption.
     pub(crate) async fn events(&self, path: &str, each: impl Fn(EventLine)) -> Result<(), Failure> {
         let response = self.send(true, |server| self.http.get(format!("{server}{path}"))).await?;
         let mut stream = response.bytes_stream();
         let mut rest = Vec::new();
         while let Some(part) = stream.next().await {
             let part = part.map_err(|e| {
-                Failure::new(format!("the stream of events broke off: {e}"), "run it again").retryable()
+                Failure::new(format!("the event stream was interrupted: {e}"), "run it again").retryable()
             })?;
             rest.extend_from_slice(&part);
             while let Some(end) = rest.iter().position(|b| *b == b'\n') {
@@ -209,8 +211,8 @@ impl Client {
     }
 }
 
-/// How to ask the `driver` that `follower` names: as it stands among the `servers` that were said, if it does. A server that is in the
-/// middle of a change to certificates may be told of in another way than it is best called.
+/// Chooses the URL for the leader that `follower` redirects to, preferring the matching entry in `servers`. During a
+/// migration to TLS, a server may advertise the wrong scheme.
 fn onward<'a>(servers: &'a [String], follower: &str, driver: &'a str) -> Result<&'a str, Failure> {
     let at =
         |url: &str| Url::parse(url).ok().map(|url| (url.host_str().map(str::to_owned), url.port_or_known_default()));
@@ -219,19 +221,19 @@ fn onward<'a>(servers: &'a [String], follower: &str, driver: &'a str) -> Result<
     let way = said.map_or(driver, String::as_str);
     if secret(follower) && !secret(way) {
         return Err(Failure::new(
-            format!("{follower} follows, and names {way}, which speaks plain text: that is not followed"),
-            "start that server with certificates, or name it yourself with --server",
+            format!("{follower} redirects to {way}, which uses plaintext; not following the redirect"),
+            "start that server with certificates, or pass it explicitly with --server",
         ));
     }
     Ok(way)
 }
 
-/// The text of a file that only its owner may read. Errors call it `what`, and say that `flag` names it.
+/// Reads a file that only its owner may access. Errors call it `what` and mention `flag`.
 pub(crate) fn read_secret(path: &Path, what: &str, flag: &str) -> Result<String, Failure> {
     let shown = path.display();
     let text = secret::read(path).map_err(|error| match error {
         SecretError::Unreadable { error, .. } => {
-            Failure::usage(format!("{what} {shown}: {error}"), format!("name it with {flag}"))
+            Failure::usage(format!("{what} {shown}: {error}"), format!("set it with {flag}"))
         }
         SecretError::Exposed { .. } => {
             Failure::usage(format!("{what} {shown} can be read by others"), format!("chmod 600 {shown}"))
@@ -252,11 +254,11 @@ mod tests {
         };
         let (a, b) = ("https://10.0.1.5:8400", "https://10.0.2.5:8400");
         assert_eq!(onward(&[a], a, b), Ok(b.to_owned()));
-        assert_eq!(onward(&[a, b], a, "http://10.0.2.5:8400"), Ok(b.to_owned()), "it has certificates by now");
+        assert_eq!(onward(&[a, b], a, "http://10.0.2.5:8400"), Ok(b.to_owned()), "the configured URL wins");
         for plain in ["http://10.0.2.5:8400", "HTTP://10.0.2.5:8400", "http://127.0.0.1:8400"] {
-            assert!(onward(&[a], a, plain).is_err_and(|why| why.contains("speaks plain text")), "{plain}");
+            assert!(onward(&[a], a, plain).is_err_and(|why| why.contains("uses plaintext")), "{plain}");
         }
         let plain = "http://10.0.2.5:8400";
-        assert_eq!(onward(&[], "http://10.0.1.5:8400", plain), Ok(plain.to_owned()), "another rule guards the token");
+        assert_eq!(onward(&[], "http://10.0.1.5:8400", plain), Ok(plain.to_owned()), "the token has its own plaintext check");
     }
 }

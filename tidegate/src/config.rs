@@ -1,4 +1,4 @@
-//! `config check`, `reload`, `schema`; the others are `diff`'s and `rollout`'s.
+//! `config check`, `config reload` and `config schema`. The other subcommands are in `diff` and `rollout`.
 
 use crate::acts::print_done;
 use crate::args::{ConfigVerb, Output};
@@ -17,19 +17,19 @@ use tidegate_domain::{Fleet, Mask};
 use tidegate_planner::health::tellable;
 use tidegate_planner::{contingencies, gaps, single_losses};
 
-/// A directory that passed every check, or all its faults.
+/// Loads and validates a directory, reporting all errors.
 pub(crate) fn load(dir: &Path) -> Result<Loaded, Failure> {
     load_dir(dir).map_err(|faults| faulty(dir, &faults))
 }
 
 fn faulty(dir: &Path, faults: &Faults) -> Failure {
     let count = match faults.errors() {
-        1 => "1 fault".to_owned(),
-        n => format!("{n} faults"),
+        1 => "1 error".to_owned(),
+        n => format!("{n} errors"),
     };
     Failure::new(
         format!("TG-2003 {count} in {}:\n{faults}", dir.display()),
-        "mend and check again; nothing was changed",
+        "fix the errors and check again; nothing was changed",
     )
 }
 
@@ -51,8 +51,8 @@ pub(crate) async fn config(
             };
             let done: Done = client()?.post("/v1/config/reload", &request).await?;
             show(out, &done, print_done)?;
-            // A dry run whose only word is that the revision holds already has nothing ahead.
-            let ahead = *dry_run && !done.sentences.iter().any(|s| s.contains("hold already"));
+            // A dry run has no pending change if the revision is already active.
+            let ahead = *dry_run && !done.sentences.iter().any(|s| s.contains("and its policy are already active"));
             Ok(if ahead { PENDING } else { 0 })
         }
         ConfigVerb::Diff { old, new: Some(new) } => diff::offline(out, old, new),
@@ -62,7 +62,7 @@ pub(crate) async fn config(
         ConfigVerb::Rollback { revision, how } => rollout::rollback(&client()?, out, revision.as_deref(), how).await,
         ConfigVerb::Schema => {
             let text =
-                serde_json::to_string_pretty(&json_schema()).map_err(|e| Failure::new(format!("no JSON: {e}"), ""))?;
+                serde_json::to_string_pretty(&json_schema()).map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
             out!("{text}");
             Ok(0)
         }
@@ -79,26 +79,26 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// `config check`, for programs.
+/// JSON output of `config check`.
 #[derive(Debug, Default, Serialize)]
 struct Checked {
     api_version: &'static str,
-    /// Nothing stops a server from taking it.
+    /// Whether a server would accept the configuration.
     ok: bool,
-    /// First 12 hex digits; none where it has faults.
+    /// First 12 hex digits; `None` if there are errors.
     revision: Option<String>,
     regions: usize,
     services: usize,
     classes: usize,
     endpoints: usize,
     vantages: usize,
-    /// Faults and warnings of the files.
+    /// Errors and warnings in the files.
     faults: Vec<FaultLine>,
-    /// Where the policy failed to answer.
+    /// Policy evaluation errors.
     policy_faults: Vec<String>,
-    /// Whether each loss could be told.
+    /// Whether each loss is detectable.
     losses: Vec<LossLine>,
-    /// Losses without a plan that serves everything, in sentences.
+    /// Losses that have no plan serving all traffic.
     gaps: Vec<String>,
     /// The pods that each loss would have to start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -140,7 +140,7 @@ struct LossLine {
     why: String,
 }
 
-/// Shape and references by `config`, what can be told by the kernel, the mask by policy, losses by the planner.
+/// Validates the files, then checks failure detectability, the policy mask and the plan for each loss.
 fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
     let loaded = match (load_dir(dir), out) {
         (Ok(loaded), _) => loaded,

@@ -1,4 +1,4 @@
-//! `cost`: what each place would cost, what was paid, and where the figures come from.
+//! `cost`: cost by region, spending, and the sources of the figures.
 
 mod export;
 mod sheets;
@@ -16,29 +16,29 @@ use tidegate_domain::{Millis, PicoDollars};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CostVerb {
-    /// Every term for every region, what is not feasible and why, which term decides, and whether a move pays.
+    /// Break down a service's cost by region, and show excluded regions, the deciding term and whether a move pays off.
     Explain {
-        /// `payroll`, or one class of it: `payroll/eu`.
+        /// A service such as `payroll`, or a class such as `payroll/eu`.
         service: String,
     },
-    /// What was paid, the best choice in hindsight, the certificate, what refused moves would have saved, budgets.
+    /// Show spending, the best choice in hindsight, the guaranteed bound, savings missed by blocked moves, and budgets.
     Report,
-    /// How the feeds fare, which figures are believed, and which notices stand.
+    /// Show feed status, accepted figures and active eviction notices.
     Feeds,
-    /// What egress, NAT, DNS, addresses and snapshots cost in the fleet that runs, with the source and age of each price.
+    /// Show the active prices for egress, NAT, DNS, addresses and snapshots, with the source and age of each.
     Tariffs {
-        /// Of a configuration directory instead.
+        /// Show the tariffs of this configuration directory instead.
         #[arg(long, value_name = "DIR")]
         config: Option<PathBuf>,
-        /// The table that comes with this program instead.
+        /// Show the built-in tariff table instead.
         #[arg(long, conflicts_with = "config")]
         shipped: bool,
     },
-    /// Writes a server's history into a folder: costs.csv in FOCUS columns, and readings.csv for a backtest.
+    /// Export a server's history: costs.csv in FOCUS columns, and readings.csv for backtests.
     Export {
-        /// Made if it is not there. Nothing in it is written over.
+        /// Output directory. Created if missing; existing files are never overwritten.
         dir: PathBuf,
-        /// How far back: `12h`, `30d`; 400 days at most.
+        /// Period to export, such as `12h` or `30d`; at most 400 days.
         #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "30d")]
         last: u64,
     },
@@ -83,9 +83,9 @@ fn now_ms() -> i64 {
 
 fn footnote(accounting: &Accounting) {
     let (method, price) = (&accounting.carbon_method, dollars(accounting.carbon_price_micros));
-    out!("modelled, no bill is read · carbon: location-based, {method}, at {price} a tonne");
+    out!("estimated, not read from bills · carbon: location-based, {method}, at {price} a tonne");
     if accounting.hour_ms != Millis::HOUR.0 {
-        out!("a rehearsal: {} stand for an hour", age(accounting.hour_ms));
+        out!("rehearsal: {} represents one hour", age(accounting.hour_ms));
     }
 }
 
@@ -112,13 +112,13 @@ fn report(all: &CostReport) {
         "{}",
         table(&["CLASS", "CLIENTS", "BOOKED", "PAID", "BEST", "PAID/BEST", "BOUND", "MOVES", "FORGONE", "CO2e"], rows)
     );
-    out!("BEST: the best permitted choice in hindsight · FORGONE: what moves that rules refused would have saved");
+    out!("BEST: the best permitted choice in hindsight · FORGONE: savings missed because rules blocked a move");
     let over: Vec<&str> =
         all.accounts.iter().filter(|a| a.paid_micros > a.bound_micros).map(|a| a.class.as_str()).collect();
     let allowance = dollars(all.accounts.iter().map(|a| a.allowance_micros).fold(0, i64::saturating_add));
     if over.is_empty() {
         out!(
-            "{} certificate: nothing has paid more than its BOUND, of which {allowance} is for what rules and safety forced",
+            "{} certificate: every class paid at most its BOUND, of which {allowance} was forced by rules and safety moves",
             state("ok")
         );
     } else {
@@ -151,7 +151,7 @@ fn feeds(all: &CostFeeds) {
         vec![f.name.clone(), f.kind.clone(), state(grade), last, format!("{} of {}", f.failures, f.polls)]
     });
     if all.feeds.is_empty() {
-        out!("this server polls no feed: start it with --signals FILE");
+        out!("this server has no feeds: start it with --signals FILE");
     } else {
         out!("{}", table(&["FEED", "KIND", "STATE", "LAST GOOD", "POLLS FAILED"], rows.collect()));
     }
@@ -162,7 +162,7 @@ fn feeds(all: &CostFeeds) {
         vec![
             p.region.clone(),
             dollars(p.on_demand_micros),
-            if p.spot_available { or_dash(p.spot_micros, dollars) } else { "none to be had".to_owned() },
+            if p.spot_available { or_dash(p.spot_micros, dollars) } else { "unavailable".to_owned() },
             or_dash(p.carbon_mg_per_kwh, mass),
             p.age_ms.map_or_else(|| "as declared".to_owned(), age),
             state(if p.stale { "stale" } else { "ok" }),
@@ -171,12 +171,12 @@ fn feeds(all: &CostFeeds) {
     out!("\n{}", table(&["POOL", "ON DEMAND", "SPOT", "CO2e/kWh", "OLDEST FIGURE", "STATE"], rows.collect()));
     let others =
         all.unbelieved.iter().filter(|(_, n)| **n > 0).map(|(why, n)| format!(", {n} {}", why.replace('_', " ")));
-    out!("readings: {} believed{}", all.believed, others.collect::<String>());
-    all.doubted.iter().for_each(|why| out!("{} not believed: {why}", state("warning")));
+    out!("readings: {} accepted{}", all.believed, others.collect::<String>());
+    all.doubted.iter().for_each(|why| out!("{} rejected: {why}", state("warning")));
     all.unkept.iter().for_each(|why| out!("{} {why}", state("warning")));
     for notice in &all.notices {
         out!(
-            "{} {} is being evicted, and carries nothing for {}",
+            "{} {} is being evicted and gets no traffic for {}",
             state("warning"),
             notice.endpoint,
             age(notice.left_ms)

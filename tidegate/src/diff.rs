@@ -1,4 +1,4 @@
-//! What changes between two configurations: every key, where things may be, and the shares that follow.
+//! Compares two configurations: changed keys, residency changes and the resulting shares.
 
 use crate::args::Output;
 use crate::config::{bundle, hex, load};
@@ -13,7 +13,7 @@ use tidegate_config::{Change, Loaded, compare, guard};
 use tidegate_domain::Mask;
 use tidegate_planner::contingencies;
 
-/// For programs.
+/// JSON output of `config diff`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Diff {
     api_version: &'static str,
@@ -27,9 +27,9 @@ pub(crate) struct Diff {
     removes: Vec<String>,
     adds: Vec<String>,
     changes: Vec<String>,
-    /// Where the shares differ that stand when all is well.
+    /// Splits that differ when everything is healthy.
     weights: Vec<WeightLine>,
-    /// Why a server would refuse this without `--yes-remove`.
+    /// Reasons a server would reject this without `--yes-remove`.
     refusals: Vec<String>,
     #[serde(skip)]
     change: Change,
@@ -39,9 +39,9 @@ pub(crate) struct Diff {
 struct WeightLine {
     class: String,
     group: String,
-    /// None: there was no such class or group.
+    /// `None` if the class or group is new.
     before: Option<SplitLine>,
-    /// None: there is none any more.
+    /// `None` if the class or group was removed.
     after: Option<SplitLine>,
 }
 
@@ -49,7 +49,7 @@ fn mask(loaded: &Loaded) -> Result<Mask, Failure> {
     Ok(bundle(loaded)?.mask(&loaded.fleet, None).mask)
 }
 
-/// The shares that stand when all is well, with nothing drained.
+/// The splits when everything is healthy and nothing is drained.
 fn steady(loaded: &Loaded) -> Result<Vec<SplitLine>, Failure> {
     let fleet = &loaded.fleet;
     let plan = contingencies(fleet, &mask(loaded)?, &[Vec::new()]).pop().and_then(|c| c.plan);
@@ -68,7 +68,7 @@ fn weights(old: &Loaded, new: &Loaded) -> Result<Vec<WeightLine>, Failure> {
     Ok(gone.chain(now.map(|(a, b)| line(a, b, Some(a)))).collect())
 }
 
-/// What `new` changes of `old`.
+/// Compares `old` with `new`.
 pub(crate) fn between(old: &Loaded, new: &Loaded) -> Result<Diff, Failure> {
     let change = compare(&old.fleet, &new.fleet);
     let policies = [bundle(old)?, bundle(new)?].map(|b| hex(&b.hash()));
@@ -98,7 +98,7 @@ pub(crate) fn print(diff: &Diff) {
     }
     for line in diff.change.to_string().lines().filter(|_| !diff.change.same) {
         match line.strip_prefix("WIDENS") {
-            // A word and a sign of its own, so that it is seen without colour and in the middle of a long list.
+            // Use a distinct marker, so that it is visible in a long list and without colour.
             Some(rest) => out!("{}{rest}", state("WIDENS")),
             None => out!("  {line}"),
         }
@@ -114,14 +114,14 @@ pub(crate) fn print(diff: &Diff) {
         let side = |line: &Option<SplitLine>| line.as_ref().map_or_else(|| "none".to_owned(), text);
         let row = |w: &WeightLine| vec![w.class.clone(), w.group.clone(), side(&w.before), side(&w.after)];
         out_raw!("\n");
-        out!("{}", table(&["CLASS", "CLIENTS", "WHEN ALL IS WELL", "THEN"], diff.weights.iter().map(row).collect()));
+        out!("{}", table(&["CLASS", "CLIENTS", "NOW (ALL HEALTHY)", "THEN"], diff.weights.iter().map(row).collect()));
     }
     for fault in &diff.refusals {
         out!("{} this is refused without --yes-remove: {fault}", state("warning"));
     }
 }
 
-/// Two directories, without a server.
+/// Compares two directories without a server.
 pub(crate) fn offline(out: Output, old: &Path, new: &Path) -> Result<u8, Failure> {
     told(out, &between(&load(old)?, &load(new)?)?)
 }

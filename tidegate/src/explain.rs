@@ -1,4 +1,4 @@
-//! Why is it so: a service, a provider, region or endpoint, a decision, or an error code.
+//! `explain`: a service, provider, region, endpoint, decision or error code.
 
 use crate::args::Output;
 use crate::client::Client;
@@ -24,13 +24,13 @@ pub(crate) async fn explain(
     if let Some(runbook) = runbooks::named(about) {
         return runbooks::print(out, runbook);
     }
-    let form = "write `explain service NAME`, `explain provider NAME`, `explain region PROVIDER/REGION`, `explain endpoint NAME`, \
+    let form = "use `explain service NAME`, `explain provider NAME`, `explain region PROVIDER/REGION`, `explain endpoint NAME`, \
                 `explain workload NAME`, `explain database NAME`, `explain decision ID`, `explain runbook NAME` or `explain TG-2001`";
-    let Some(name) = name else { return Err(Failure::usage(format!("`explain {about}` lacks a name"), form)) };
+    let Some(name) = name else { return Err(Failure::usage(format!("`explain {about}` needs a name"), form)) };
     match about {
         "service" | "provider" | "endpoint" => {
             let name =
-                Name::new(name).map_err(|e| Failure::usage(format!("no {about} can be called so: {e}"), form))?;
+                Name::new(name).map_err(|e| Failure::usage(format!("invalid {about} name: {e}"), form))?;
             let explanation: Explanation = client()?.get(&format!("/v1/explain/{about}/{name}")).await?;
             show(out, &explanation, |e| print_explanation(e, about != "service"))?;
         }
@@ -47,27 +47,27 @@ pub(crate) async fn explain(
         "workload" => return crate::kubernetes::explain(&client()?, out, name).await,
         "database" => return crate::replicas::explain(&client()?, out, name).await,
         "runbook" => return runbooks::print(out, name),
-        other => return Err(Failure::usage(format!("nothing is known of a `{other}`"), form)),
+        other => return Err(Failure::usage(format!("cannot explain a `{other}`"), form)),
     }
     Ok(0)
 }
 
 fn region(name: &str) -> Result<RegionName, Failure> {
     RegionName::new(name).map_err(|_| {
-        let what = format!("`{name}` is no region: a region is named PROVIDER/REGION");
-        let next = "write it as in `explain region aws/us-east-1`; `tidegate verdicts` names them, providers too";
+        let what = format!("`{name}` is not a region: expected PROVIDER/REGION");
+        let next = "for example `explain region aws/us-east-1`; `tidegate verdicts` lists regions and providers";
         Failure::usage(what, next)
     })
 }
 
-/// The number of a decision, with or without the `#` by which it is shown.
+/// Parses a decision ID, with or without a leading `#`.
 pub(crate) fn decision_id(text: &str) -> Result<u64, Failure> {
     text.strip_prefix('#').unwrap_or(text).parse().map_err(|_| {
-        Failure::usage(format!("`{text}` is no decision: a decision has a number"), "`tidegate decisions` lists them")
+        Failure::usage(format!("`{text}` is not a decision ID: expected a number"), "`tidegate decisions` lists them")
     })
 }
 
-/// `explain TG-…`, for programs.
+/// JSON output of `explain TG-…`.
 #[derive(Debug, Serialize)]
 struct CodePage {
     api_version: &'static str,
@@ -83,7 +83,7 @@ fn explain_code(out: Output, text: &str) -> Result<u8, Failure> {
         return Err(Failure::usage(
             format!("there is no code {text}"),
             format!(
-                "the codes are {}; one of a newer server is explained by the command of that version",
+                "the codes are {}; for a code from a newer server, use that version of this command",
                 known.join(", ")
             ),
         ));
@@ -102,7 +102,7 @@ fn explain_code(out: Output, text: &str) -> Result<u8, Failure> {
 
 macro_rules! pages {
     ($($code:literal),* $(,)?) => {
-        /// The pages ship inside the command: at 03:00 there may be no network to look them up.
+        /// The pages are built in, because there may be no network during an incident.
         const PAGES: &[(&str, &str)] = &[$(($code, include_str!(concat!("../../docs/errors/", $code, ".md"))),)*];
     };
 }
@@ -112,8 +112,8 @@ pages!(
     "TG-2014", "TG-3001", "TG-3002", "TG-3003", "TG-3004", "TG-9001",
 );
 
-/// Why a place is where it is rests on who votes, well or not: `votes` shows those on regions and providers always, else where
-/// they do not all say the same or the place is not well.
+/// Prints an explanation. With `votes`, always shows the votes on regions and providers; otherwise only for unhealthy
+/// or disputed verdicts.
 fn print_explanation(e: &Explanation, votes: bool) {
     out!("{}", e.about);
     for sentence in &e.sentences {
@@ -135,13 +135,14 @@ fn print_explanation(e: &Explanation, votes: bool) {
     }
 }
 
-/// Not well, or voted on with more than one voice.
+/// Whether a verdict is unhealthy or its votes differ.
 fn matters(verdict: &VerdictLine) -> bool {
     verdict.health != "healthy" || verdict.votes.windows(2).any(|w| w[0].vote != w[1].vote)
 }
 
 fn print_places(places: &[PlaceLine]) {
-    // A class that these clients may not be served at all would be one row per region with the same word.
+    // Print one line, instead of identical rows for every region, for a class that may not be served to these clients
+    // at all.
     let barred = |p: &PlaceLine| {
         places.iter().all(|q| {
             (&q.class, &q.group) != (&p.class, &p.group) || (q.disposition == "excluded" && q.reasons == p.reasons)
@@ -151,7 +152,7 @@ fn print_places(places: &[PlaceLine]) {
     for p in places.iter().filter(|p| barred(p)) {
         if !told.contains(&(&p.class, &p.group)) {
             told.push((&p.class, &p.group));
-            out!("  {} at {} is answered 451: {}", p.class, p.group, p.reasons.join("; "));
+            out!("  {} at {} gets HTTP 451: {}", p.class, p.group, p.reasons.join("; "));
         }
     }
     let rows = places.iter().filter(|p| !barred(p)).map(|p| {
@@ -172,16 +173,16 @@ fn print_decision(d: &DecisionDetail) {
     for sentence in &d.moves {
         out!("  {sentence}");
     }
-    out!("  generation {} · term {} · kernel {}", d.line.generation, d.term, d.kernel);
+    out!("  generation {} · term {} · planner {}", d.line.generation, d.term, d.kernel);
     out!("  fleet {} · policy {}", short(&d.fleet), short(&d.policy));
     out!("  input {} · output {} (`tidegate replay {}` compares)", short(&d.input), short(&d.output), d.line.id);
     match d.acked_after_ms {
-        Some(ms) => out!("  every edge held it {} after the decision", age(ms)),
-        None => out!("  not every edge has acknowledged it, or the server has started since"),
+        Some(ms) => out!("  all edges acknowledged it {} after the decision", age(ms)),
+        None => out!("  not all edges have acknowledged it, or the server has restarted since"),
     }
     if !d.same_kernel {
         out!(
-            "  {} this server's kernel decides otherwise on the recorded input: the reasons below are its own, not those of then",
+            "  {} this server's planner decides differently on the recorded input; the reasons below are from the replay, not the original",
             state("warning")
         );
     }
@@ -212,7 +213,7 @@ mod tests {
         }
         assert!(region("aws/us-east-1").is_ok());
         for bad in ["aws", "aws/", "/us-east-1", "aws/us/east", "aws/us east"] {
-            let failure = region(bad).err().unwrap_or_else(|| panic!("{bad} is taken"));
+            let failure = region(bad).err().unwrap_or_else(|| panic!("{bad} was accepted"));
             assert!(failure.code == 2 && failure.message.contains("PROVIDER/REGION"), "{failure}");
         }
     }

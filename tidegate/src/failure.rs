@@ -1,4 +1,4 @@
-//! How a verb ends: an exit code, and for a failure a sentence of what to do next.
+//! Exit codes, and the error type of commands: a message and a suggested next step.
 
 use std::fmt;
 use tidegate_api::{ApiError, Code};
@@ -8,10 +8,10 @@ use tidegate_identity::Fault;
 pub(crate) const PENDING: u8 = 3;
 /// Timed out.
 pub(crate) const TIMED_OUT: u8 = 5;
-/// Wrong on the command line, or in what it names.
+/// Invalid arguments, or a problem with a file that they name.
 pub(crate) const USAGE: u8 = 2;
 
-/// A verb that did not do what was asked.
+/// A failed command.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) code: u8,
@@ -20,14 +20,14 @@ pub(crate) struct Failure {
     pub(crate) after: After,
 }
 
-/// What a verb that waits may make of a failure.
+/// How a polling command should react to a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum After {
-    /// Asking again gives the same.
+    /// Retrying will not help.
     Stop,
-    /// Nobody answered, or not yet: asking again may succeed.
+    /// The server is unreachable or not ready, so a retry may succeed.
     Again,
-    /// What was asked about is not there.
+    /// The requested object does not exist.
     Gone,
 }
 
@@ -46,7 +46,7 @@ impl Failure {
     }
 }
 
-/// Its words name the mend.
+/// The message already includes a hint.
 impl From<Fault> for Failure {
     fn from(fault: Fault) -> Self {
         Self::usage(fault.to_string(), "")

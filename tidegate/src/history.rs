@@ -1,4 +1,4 @@
-//! What was: events, audit, decisions, replay.
+//! `events`, `audit`, `decisions` and `replay`.
 
 use crate::args::Output;
 use crate::client::Client;
@@ -27,7 +27,7 @@ struct VersionedEvent<'a> {
     event: &'a EventLine,
 }
 
-/// Between two attempts to take up a stream that broke off.
+/// Delay before resuming an interrupted stream.
 const AGAIN: Duration = Duration::from_secs(1);
 
 pub(crate) async fn events(
@@ -51,7 +51,7 @@ pub(crate) async fn events(
     };
     let mut first = format!("/v1/events?last={last}&follow={follow}");
     if denied {
-        // Refusals are few among events: the newest of them may stand far back in the journal.
+        // Denials are rare, so the latest ones may be far back in the journal.
         let newest = RefCell::new(VecDeque::new());
         let keep = |event: EventLine| {
             if wanted(&event) {
@@ -82,8 +82,8 @@ pub(crate) async fn events(
     }
 }
 
-/// Follows for ever: a stream that breaks off is taken up behind the last event seen. Only what asking again cannot
-/// mend, and a server that was never there, end it.
+/// Follows the event stream, resuming after the last event seen. Stops only on a non-retryable error or if it never
+/// connects.
 async fn follow_on(
     client: &Client,
     mut path: String,
@@ -99,12 +99,12 @@ async fn follow_on(
         ever |= came;
         match outcome {
             Err(failure) if !ever || failure.after != After::Again => return Err(failure),
-            // Once for an outage, not once a second.
+            // Print once per outage, not once per second.
             _ if told && !came => {}
-            _ => eprintln!("tidegate: the stream was cut off after event {}: taking it up from there", seen.get()),
+            _ => eprintln!("tidegate: the stream was cut off after event {}; resuming from there", seen.get()),
         }
         told = true;
-        // All that came meanwhile, out of the journal; who has seen nothing yet begins as before.
+        // Fetch missed events from the journal. If none were seen yet, repeat the original request.
         if seen.get() > 0 {
             path = format!("/v1/events?follow=true&from={}&denied={denied}", seen.get());
         }
@@ -121,7 +121,7 @@ pub(crate) async fn audit(client: &Client, out: Output) -> Result<u8, Failure> {
         audit.chain_fault = audit.chain_fault.or(chain_fault);
         audit.entries_checked += entries_checked;
         audit.acts.extend(acts);
-        // A page that leads nowhere new must not be asked for ever again.
+        // Stop if the cursor does not advance, to avoid looping forever.
         audit.next = next.filter(|n| *n > after);
     }
     show(out, &audit, |a| {
@@ -129,7 +129,7 @@ pub(crate) async fn audit(client: &Client, out: Output) -> Result<u8, Failure> {
             out!("{}", line(act));
         }
         match &a.chain_fault {
-            None => eprintln!("{} the journal's hash chain holds over {} entries", state("ok"), a.entries_checked),
+            None => eprintln!("{} the journal's hash chain is intact over {} entries", state("ok"), a.entries_checked),
             Some(fault) => eprintln!("{} TG-3004: the journal's hash chain is broken: {fault}", state("failed")),
         }
     })?;
@@ -143,7 +143,7 @@ struct Decisions {
     decisions: Vec<DecisionDetail>,
 }
 
-/// Every decision on record, page by page.
+/// Fetches all recorded decisions, page by page.
 async fn every_decision(client: &Client) -> Result<Vec<DecisionDetail>, Failure> {
     let mut all: Vec<DecisionDetail> = Vec::new();
     loop {
@@ -174,7 +174,7 @@ pub(crate) async fn decisions(client: &Client, out: Output) -> Result<u8, Failur
     Ok(0)
 }
 
-/// `replay`, for programs.
+/// JSON output of `replay`.
 #[derive(Debug, Serialize)]
 struct Replayed {
     api_version: &'static str,
@@ -194,13 +194,13 @@ pub(crate) async fn replay(client: &Client, out: Output, id: &str) -> Result<u8,
     let replayed = Replayed { api_version: tidegate_api::VERSION, replays };
     show(out, &replayed, |replayed| {
         for r in &replayed.replays {
-            // Another kernel may rightly decide otherwise: that says nothing of the record.
+            // A different planner version may legitimately decide differently, so this does not indicate tampering.
             let (word, what) = match (r.same, &r.other_kernel) {
-                (true, _) => (state("ok"), "gives the same".to_owned()),
+                (true, _) => (state("ok"), "replays to the same".to_owned()),
                 (false, Some(of)) => {
-                    (state("warning"), format!("was made by another kernel ({of}); this one gives other"))
+                    (state("warning"), format!("was made by another planner version ({of}); this one produces different output of"))
                 }
-                (false, None) => (state("failed"), "TG-3003: gives OTHER bytes than the recorded".to_owned()),
+                (false, None) => (state("failed"), "TG-3003: DIFFERS from the record; the replay produced".to_owned()),
             };
             out!("{word} decision {} {what} {} bytes ({})", r.id, r.bytes, r.got.get(..12).unwrap_or(&r.got));
         }

@@ -17,7 +17,7 @@ pub(crate) async fn clusters(client: &Client, out: Output) -> Result<u8, Failure
         out!("{}", table(&header, found.clusters.iter().map(cluster_row).collect()));
         for cluster in found.clusters.iter().filter(|cluster| cluster.state != "ok") {
             let cause = match cluster.api_error.as_str() {
-                "" => "check that its cluster-agent runs and reaches this server",
+                "" => "check that its cluster-agent is running and can reach this server",
                 error => error,
             };
             out!("{}: no answer for {}, counts are the last known; {cause}", cluster.name, age(cluster.api_age_ms));
@@ -94,7 +94,7 @@ pub(crate) async fn explain(client: &Client, out: Output, name: &str) -> Result<
         let fix = if known.is_empty() {
             "declare a Placement".to_owned()
         } else {
-            format!("name one of: {}", known.join(", "))
+            format!("use one of: {}", known.join(", "))
         };
         return Err(Failure::usage(format!("the fleet has no workload `{}`", name.escape_debug()), fix));
     }

@@ -1,6 +1,6 @@
-//! `tidegate`, the operator's command: see, explain and steer where traffic goes.
+//! `tidegate`, the operator CLI for inspecting, explaining and steering traffic.
 //!
-//! Owns the command tree and how answers look. It decides nothing: what the server refuses stays refused.
+//! It defines the commands and formats their output. All decisions are made by the server.
 
 mod acts;
 mod args;
@@ -40,13 +40,13 @@ use std::time::Duration;
 
 /// Parses the command line and runs the program.
 pub fn main() -> ExitCode {
-    // One crypto provider for the whole program; a second call would only say that it is there already.
+    // Install one crypto provider for the whole program. The only possible error is that one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let cli = Cli::parse();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("tidegate: no runtime: {error}");
+            eprintln!("tidegate: cannot start the async runtime: {error}");
             return ExitCode::from(1);
         }
     };
@@ -59,20 +59,20 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Runs the verb, again and again with `--watch`.
+/// Runs the command, repeatedly with `--watch`.
 async fn run(cli: &Cli) -> Result<u8, Failure> {
     if !cli.global.watch {
         return once(cli).await;
     }
     if let Some(instead) = not_watched(&cli.verb) {
-        return Err(Failure::usage("--watch shows a reading verb again; this verb is none, nothing was done", instead));
+        return Err(Failure::usage("--watch only works with read-only commands; nothing was done", instead));
     }
     loop {
         if ui::terminal() {
             out_raw!("\x1b[2J\x1b[H");
         }
         match once(cli).await {
-            // What was asked for is wrong and stays wrong.
+            // A usage error will not go away on retry.
             Err(failure) if failure.code == failure::USAGE => return Err(failure),
             Err(failure) => eprintln!("tidegate: {failure}"),
             Ok(_) => {}
@@ -84,8 +84,8 @@ async fn run(cli: &Cli) -> Result<u8, Failure> {
     }
 }
 
-/// Why a verb may not be shown again and again, as what to do instead: a write would be repeated, and what is written to
-/// a file or already follows needs no watching. Every verb is named, so that a new write cannot slip through.
+/// Returns a hint if the command cannot be used with `--watch`, because it writes or already waits. The match is
+/// exhaustive so that a new write command cannot be repeated by accident.
 fn not_watched(verb: &Verb) -> Option<&'static str> {
     match verb {
         Verb::Status
@@ -106,27 +106,27 @@ fn not_watched(verb: &Verb) -> Option<&'static str> {
         | Verb::Policy(_)
         | Verb::Check { .. }
         | Verb::Version => None,
-        Verb::Cost(cost::CostVerb::Export { .. }) => Some("leave -w out; `tidegate cost report -w` shows the sums"),
+        Verb::Cost(cost::CostVerb::Export { .. }) => Some("omit -w; `tidegate cost report -w` shows the totals"),
         Verb::Cost(_) => None,
-        Verb::Notice(_) => Some("leave -w out; `tidegate cost feeds -w` shows the notices that stand"),
-        Verb::Drain(_) => Some("say --wait to see a drain through, or watch it with `tidegate drains -w`"),
-        Verb::Restore { .. } | Verb::Ramp { .. } => Some("leave -w out; `tidegate splits -w` shows what follows"),
-        Verb::Switchover { .. } | Verb::Promote(_) => Some("leave -w out: it waits for the new primary by itself"),
-        Verb::JoinToken { .. } => Some("leave -w out: a token is shown once"),
-        Verb::Provider(ProviderVerb::Api(_)) => Some("leave -w out; `tidegate verdicts -w` shows what is found"),
-        Verb::Automation { .. } => Some("leave -w out; `tidegate status -w` shows the switch"),
+        Verb::Notice(_) => Some("omit -w; `tidegate cost feeds -w` shows active notices"),
+        Verb::Drain(_) => Some("pass --wait to wait for the drain, or watch it with `tidegate drains -w`"),
+        Verb::Restore { .. } | Verb::Ramp { .. } => Some("omit -w; `tidegate splits -w` shows the effect"),
+        Verb::Switchover { .. } | Verb::Promote(_) => Some("omit -w: the command already waits for the new primary"),
+        Verb::JoinToken { .. } => Some("omit -w: a token is shown only once"),
+        Verb::Provider(ProviderVerb::Api(_)) => Some("omit -w; `tidegate verdicts -w` shows the findings"),
+        Verb::Automation { .. } => Some("omit -w; `tidegate status -w` shows the automation state"),
         Verb::Config(ConfigVerb::Apply { .. } | ConfigVerb::Rollback { .. }) => {
-            Some("leave -w out: it is seen through by itself; `tidegate config history -w` shows how far it is")
+            Some("omit -w: the command already waits for the rollout; `tidegate config history -w` shows its progress")
         }
-        Verb::Config(ConfigVerb::Reload { .. }) => Some("leave -w out; `tidegate status -w` shows what runs"),
-        Verb::Events { follow: true, .. } => Some("leave -w out: --follow stays by itself"),
-        Verb::Store(StoreVerb::Backup { .. }) => Some("leave -w out: each backup wants a file of its own"),
-        Verb::Store(StoreVerb::Verify { .. }) => Some("leave -w out: a backup does not change"),
-        Verb::Patroni(_) => Some("leave -w out: it waits by itself until writes are served"),
-        Verb::Backtest(_) => Some("leave -w out: the same traces give the same report"),
-        Verb::Pki(_) => Some("leave -w out: certificates are made once"),
+        Verb::Config(ConfigVerb::Reload { .. }) => Some("omit -w; `tidegate status -w` shows the active revision"),
+        Verb::Events { follow: true, .. } => Some("omit -w: --follow already streams events"),
+        Verb::Store(StoreVerb::Backup { .. }) => Some("omit -w: each backup needs its own file"),
+        Verb::Store(StoreVerb::Verify { .. }) => Some("omit -w: a backup does not change"),
+        Verb::Patroni(_) => Some("omit -w: the command already waits until writes are served"),
+        Verb::Backtest(_) => Some("omit -w: the same traces give the same report"),
+        Verb::Pki(_) => Some("omit -w: certificates are issued once"),
         Verb::Replay { .. } | Verb::Config(ConfigVerb::Schema) | Verb::Bootstrap(_) | Verb::Completions { .. } => {
-            Some("leave -w out")
+            Some("omit -w")
         }
     }
 }
@@ -186,11 +186,11 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
     }
 }
 
-/// Prints `value` as JSON, or lets `table` print it for people.
+/// Prints `value` as JSON, or calls `table` for human-readable output.
 fn show<T: Serialize>(out: Output, value: &T, table: impl FnOnce(&T)) -> Result<(), Failure> {
     match out {
         Output::Json => {
-            let text = serde_json::to_string_pretty(value).map_err(|e| Failure::new(format!("no JSON: {e}"), ""))?;
+            let text = serde_json::to_string_pretty(value).map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
             out!("{text}");
         }
         Output::Table => table(value),

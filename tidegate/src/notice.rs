@@ -1,4 +1,5 @@
-//! `notice`: tells every server that a machine is being taken away. Servers do not tell each other, and any may drive next.
+//! `notice`: tells every server that an instance is being evicted. Servers do not forward notices, and any of them may
+//! become the leader.
 
 use crate::args::{Global, duration_ms};
 use crate::client::Client;
@@ -13,40 +14,42 @@ use tidegate_feeds::{Feed, Feeds, Kind};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A notice that stands is told so often: a server that has restarted has forgotten it.
+/// Resend interval for an active notice, because a restarted server has lost it.
 const AGAIN: Duration = Duration::from_secs(1);
-/// With one server; a machine may have 30 s left.
+/// Timeout per server. An evicted instance may have only 30 s left.
 const PATIENCE: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NoticeVerb {
-    /// On a spot machine: asks its metadata service every second, and hands a notice on to every server. Runs until it is ended.
+    /// Run on a spot instance: poll its metadata service every second and relay eviction notices to every server until
+    /// stopped.
     Watch {
-        /// This machine's endpoint, or its host as the configuration has it. A token of role machine has it as its subject.
+        /// This instance's endpoint name, or its host as configured. Must match the subject of a token with the
+        /// `machine` role.
         endpoint: String,
-        /// Whose machine this is.
+        /// The instance's cloud provider.
         #[arg(long, value_enum)]
         cloud: Cloud,
-        /// The metadata service, if it is not at its link-local address.
+        /// URL of the metadata service, if not the default link-local address.
         #[arg(long, value_name = "URL")]
         metadata: Option<String>,
     },
-    /// Takes an endpoint, or every endpoint of a host, out at once.
+    /// Immediately take an endpoint, or all endpoints of a host, out of service.
     Give {
-        /// An endpoint or a host.
+        /// Endpoint name or host.
         endpoint: String,
-        /// For so long: `10m`; an hour at most.
+        /// Duration of the notice, such as `10m`; at most one hour.
         #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms, default_value = "10m")]
         lasting_ms: u64,
-        /// Why; stands in the audit.
+        /// Reason, recorded in the audit log.
         #[arg(long)]
         reason: String,
     },
-    /// Ends a notice before its time.
+    /// Withdraw a notice before it expires.
     Withdraw {
-        /// As the notice names it.
+        /// Endpoint name or host, as given in the notice.
         endpoint: String,
-        /// Why; stands in the audit.
+        /// Reason, recorded in the audit log.
         #[arg(long)]
         reason: String,
     },
@@ -59,11 +62,11 @@ pub(crate) enum Cloud {
     Gcp,
 }
 
-/// One server, and no other in its place.
+/// One specific server, without failover to another.
 struct Server<'a>(&'a str, &'a Global);
 
 pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Failure> {
-    // A file that cannot be read is told once, and not for each server.
+    // Report an unreadable file once instead of once per server.
     Client::new(global)?;
     let servers: Vec<Server> = global.server.iter().map(|url| Server(url, global)).collect();
     let (endpoint, for_ms, reason) = match verb {
@@ -83,7 +86,7 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
                 all.sentences.extend(done.sentences.iter().map(|said| format!("{url}: {said}")));
             }
             Err(failure) => {
-                eprintln!("{url} has not taken it: {failure}");
+                eprintln!("{url} did not accept the notice: {failure}");
                 code = failure.code;
             }
         }
@@ -95,16 +98,17 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
     Ok(code)
 }
 
-/// A notice that only a follower has moves nothing, and one that a follower keeps comes back when that takes over.
+/// Fails if some live server was not notified. A notice held only by a follower has no effect, and one left on a
+/// follower returns when it becomes leader.
 async fn all_were_told(global: &Global) -> Result<(), Failure> {
-    // A machine's token reads nothing.
+    // A `machine` token has no read access.
     let Ok(all) = Client::new(global)?.get::<Members>("/v1/members").await else { return Ok(()) };
     let alive: Vec<&str> = all.servers.iter().filter(|s| s.state == "alive").map(|s| s.api.as_str()).collect();
     if alive.len() <= global.server.len() {
         return Ok(());
     }
-    let what = format!("{} of {} servers were told, and they do not tell each other", global.server.len(), alive.len());
-    Err(Failure::new(what, format!("say it again with --server {}", alive.join(","))))
+    let what = format!("only {} of {} servers were notified, and servers do not forward notices", global.server.len(), alive.len());
+    Err(Failure::new(what, format!("run it again with --server {}", alive.join(","))))
 }
 
 async fn keep_watch(
@@ -120,9 +124,9 @@ async fn keep_watch(
     };
     let feed = Feed::notices(kind, endpoint, metadata).map_err(|why| Failure::usage(why.to_string(), ""))?;
     let (feeds, mut batches) = Feeds::start(&[feed]).map_err(|why| Failure::new(why.what, why.fix))?;
-    let reason = "its metadata service says so".to_owned();
+    let reason = "reported by its metadata service".to_owned();
     let wish = NoticeRequest { endpoint: endpoint.to_owned(), for_ms: 1, reason, dry_run: true };
-    // A wrong token or name shows now, and not in the machine's last seconds.
+    // Detect a wrong token or name now, not in the instance's last seconds.
     let checked = join_all(servers.iter().map(|server| server.tell(&wish))).await;
     if checked.iter().all(|answer| answer.as_ref().is_err_and(|failure| failure.after != After::Again)) {
         return checked.into_iter().collect::<Result<Vec<_>, _>>().map(|_| 1);
@@ -137,7 +141,7 @@ async fn keep_watch(
                     let lasts = batch.readings.iter().map(|r| (r.fresh_until - r.available_at).0).max().unwrap_or(0);
                     until.send_replace(Instant::now() + Duration::from_millis(lasts));
                 }
-                Ok(None) => return Err(Failure::new("the metadata service is asked no more", "start this again")),
+                Ok(None) => return Err(Failure::new("polling of the metadata service stopped", "restart this command")),
                 Err(_) => {}
             }
             for status in feeds.status().iter().filter(|status| status.polls > 0) {
@@ -162,8 +166,8 @@ fn say_anew(last: &mut String, now: String) {
 
 impl Server<'_> {
     async fn tell(&self, wish: &NoticeRequest) -> Result<Done, Failure> {
-        let silent = |_| Failure::new(format!("no answer within {PATIENCE:?}"), "it may be said again").retryable();
-        // Anew each time: a watcher outlives its first token and certificate.
+        let silent = |_| Failure::new(format!("no answer within {PATIENCE:?}"), "it is safe to retry").retryable();
+        // Build a new client each time, because a watcher outlives its first token and certificate.
         let client = Client::new(&Global { server: vec![self.0.to_owned()], ..self.1.clone() })?;
         timeout(PATIENCE, client.post("/v1/notices", wish)).await.map_err(silent)?
     }
@@ -172,7 +176,7 @@ impl Server<'_> {
         format!("{}: {}", self.0, answer.map_or_else(|failure| failure.message, |done| done.sentences.join("; ")))
     }
 
-    /// Each at its own pace: one that hangs keeps no other waiting.
+    /// Relays notices to this server independently, so that a hung server does not delay the others.
     async fn relay(
         &self,
         wish: &NoticeRequest,

@@ -1,5 +1,5 @@
-//! Certificates for people without a PKI of their own. What is in them and how they are written is
-//! `tidegate-identity`'s; here stands what to do with them next.
+//! `pki`: certificate commands for operators without their own PKI. `tidegate-identity` creates the certificates; this
+//! file prints results and next steps.
 
 use crate::args::{AuthorityStep, Output, PkiIssue, PkiVerb};
 use crate::failure::Failure;
@@ -11,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_identity::authority::{Authority, CA, CA_KEY, Change, issued};
 use tidegate_identity::{Certificate, Part, Who, day};
 
-/// What was written, for programs.
+/// JSON output listing the certificates written.
 #[derive(Serialize)]
 struct Written {
     api_version: &'static str,
@@ -23,7 +23,7 @@ struct Line {
     file: String,
     id: String,
     hosts: Vec<String>,
-    /// Milliseconds since 1970.
+    /// Expiry time, in Unix milliseconds.
     ends_ms: i64,
 }
 
@@ -45,11 +45,11 @@ fn now() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_secs()).unwrap_or(i64::MAX))
 }
 
-/// People who renew and renew must learn that it helps no more.
+/// Warns when the CA's expiry shortens a certificate, because renewing it will not help.
 fn tell_of_end(authority: &Authority, made: &Certificate) {
     if authority.is_cut_short(made) {
-        let next = "`tidegate pki rotate --authority add` begins a new one";
-        eprintln!("no certificate lasts longer than its authority, which ends on {}: {next}", day(made.ends));
+        let next = "start a CA rotation with `tidegate pki rotate --authority add`";
+        eprintln!("no certificate can outlast its CA, which expires on {}: {next}", day(made.ends));
     }
 }
 
@@ -68,8 +68,8 @@ fn init(out: Output, dir: &Path, domain: &str, days: u32) -> Result<(), Failure>
     print(out, vec![line(&dir.join(CA), authority.signs())])?;
     let (ca, key) = (dir.join(CA), dir.join(CA_KEY));
     eprintln!(
-        "{} goes to every part.\n{} stays here. Whoever has it can be any part: keep {} on a machine that is no server, with a \
-         copy offline.\nnext, for each part:\n  \
+        "Copy {} to every component.\n{} stays here. Anyone with it can impersonate any component, so keep {} off the servers, \
+         with an offline backup.\nnext, for each component:\n  \
          tidegate pki issue server server-1 --san 10.0.0.1\n  \
          tidegate pki issue prober aws-1\n  \
          tidegate pki issue edge edge-de",
@@ -83,7 +83,7 @@ fn init(out: Output, dir: &Path, domain: &str, days: u32) -> Result<(), Failure>
 fn issue(out: Output, wish: &PkiIssue) -> Result<(), Failure> {
     let who = Who::new(wish.part, &wish.name).map_err(|fault| Failure::usage(fault, ""))?;
     if !who.part.is_called() && !wish.san.is_empty() {
-        return Err(Failure::usage("--san is for servers and agents: nobody calls another part", "leave it out"));
+        return Err(Failure::usage("--san is only for servers and agents: other components accept no connections", "omit --san"));
     }
     let authority = Authority::open(&wish.dir)?;
     let mut hosts = wish.san.clone();
@@ -96,7 +96,7 @@ fn issue(out: Output, wish: &PkiIssue) -> Result<(), Failure> {
     print(out, vec![line(&file, &made)])?;
     tell_of_end(&authority, &made);
     if who.part.is_called() && wish.san.is_empty() {
-        eprintln!("it stands for its own machine alone: others need `--san` with the address by which they call it");
+        eprintln!("valid only for localhost: to reach it from other hosts, pass `--san` with the address they use");
     }
     let name = file.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
     let files = format!("--tls-cert /etc/tidegate/{name} --tls-ca /etc/tidegate/{CA}");
@@ -112,20 +112,20 @@ fn issue(out: Output, wish: &PkiIssue) -> Result<(), Failure> {
         ),
         Part::Operator => format!(
             "tidegate {files} --server https://HOST:8400 status\n  \
-             and this line in the server's token file lets it in without a token (viewer, operator or admin):\n  \
+             to use it without a token, add this line to the server's token file (viewer, operator or admin):\n  \
              {} operator - {}",
             who.name,
             tidegate_api::tokens::CERTIFICATE
         ),
     };
     eprintln!(
-        "next: copy it and {} to the machine, mode 0600 and owned by the user who runs the program; there:\n  {start}",
+        "next: copy it and {} to the host, with mode 0600 and owned by the program's user, then run:\n  {start}",
         wish.dir.join(CA).display()
     );
     Ok(())
 }
 
-/// Less than a third of its life is left.
+/// Whether less than a third of its lifetime is left.
 fn is_due(seen: &Certificate, now: i64) -> bool {
     (seen.ends - now) * 3 < seen.ends - seen.begins
 }
@@ -156,12 +156,12 @@ fn rotate(
         tell_of_end(authority, made);
     }
     if let Some((file, seen)) = rest.iter().min_by_key(|(_, seen)| seen.ends) {
-        eprintln!("not due: {}; the first to end is {}, on {}", rest.len(), file.display(), day(seen.ends));
+        eprintln!("not due: {}; the first to expire is {}, on {}", rest.len(), file.display(), day(seen.ends));
     }
     if last.is_some() {
         eprintln!(
-            "next: put each in the place of the old one on its machine, by `mv` from beside it. The program takes it within \
-             seconds and logs `certificate read`; nothing is restarted."
+            "next: copy each file to its host and `mv` it over the old one from the same directory. The program reloads it \
+             within seconds and logs `certificate read`; no restart is needed."
         );
     }
     Ok(())
@@ -171,17 +171,17 @@ fn change(out: Output, step: AuthorityStep, dir: &Path) -> Result<(), Failure> {
     let (step, next) = match step {
         AuthorityStep::Add => (
             Change::Add,
-            "it holds both authorities now, and the old one signs. Put it in place on every machine. When all parts have it:\n  \
+            "now contains both CAs, and the old one still signs. Install it on every host, then run:\n  \
              tidegate pki rotate --authority use",
         ),
         AuthorityStep::Use => (
             Change::Use,
-            "the new authority signs now. Renew everything, and put it in place on every machine:\n  \
-             tidegate pki rotate --all\nWhen all parts have theirs:\n  \
+            "the new CA now signs. Renew all certificates and install them on every host:\n  \
+             tidegate pki rotate --all\nWhen every component has its new certificate, run:\n  \
              tidegate pki rotate --authority drop",
         ),
         AuthorityStep::Drop => {
-            (Change::Drop, "it holds the new authority alone. Put it in place on every machine; that is all.")
+            (Change::Drop, "now contains only the new CA. Install it on every host to finish the rotation.")
         }
     };
     let authority = Authority::open(dir)?.change(step, now())?;

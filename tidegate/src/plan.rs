@@ -1,4 +1,4 @@
-//! `plan --lose`, `plan --price`: what if? Of what a server serves now, or of configuration files alone; by the same kernel.
+//! `plan --lose` and `plan --price`: what-if queries against a server or configuration files, using the same planner.
 
 use crate::args::Output;
 use crate::client::Client;
@@ -13,28 +13,28 @@ use tidegate_api::{CostOutlook, PodStartLine, SplitLine, WhatIf, words};
 use tidegate_domain::{Accused, Fleet, Name, RegionName};
 use tidegate_planner::contingencies;
 
-/// Checked here, and read by the server.
+/// Validates a price change. The server parses it again.
 pub(crate) fn price(text: &str) -> Result<String, String> {
     tidegate_api::repriced(text).map(|_| text.to_owned())
 }
 
-/// Of what runs: drains, verdicts and measured demand as they stand.
+/// Queries a server, using its current drains, verdicts and measured demand.
 pub(crate) async fn live(client: &Client, lose: &[String], price: &[String], out: Output) -> Result<u8, Failure> {
     if let Some(bad) = lose.iter().find(|l| !names_a_place(l)) {
         return Err(Failure::usage(
-            format!("`{bad}` is no place: a place is PROVIDER or PROVIDER/REGION"),
-            "write it as in `tidegate plan --lose aws --lose gcp/europe-west4`",
+            format!("`{bad}` is not a location: expected PROVIDER or PROVIDER/REGION"),
+            "for example `tidegate plan --lose aws --lose gcp/europe-west4`",
         ));
     }
     let prices = if price.is_empty() { String::new() } else { format!("&price={}", price.join(",")) };
     let found: WhatIf = client.get(&format!("/v1/plan?lose={}{prices}", lose.join(","))).await?;
     if found.cost.is_none() && !price.is_empty() {
-        return Err(Failure::new("the server has ignored --price", "it is older than this command: upgrade it"));
+        return Err(Failure::new("the server ignored --price", "it is older than this command: upgrade it"));
     }
     answer(out, &found, "NOW")
 }
 
-/// Of configuration files, from the layout that stands when all is well.
+/// Plans from configuration files, starting with everything healthy.
 pub(crate) fn offline(dir: &Path, lose: &[String], out: Output) -> Result<u8, Failure> {
     let loaded = load(dir)?;
     let fleet = &loaded.fleet;
@@ -42,7 +42,7 @@ pub(crate) fn offline(dir: &Path, lose: &[String], out: Output) -> Result<u8, Fa
     let mask = bundle(&loaded)?.mask(fleet, None).mask;
     let mut found = contingencies(fleet, &mask, &[Vec::new(), lost]).into_iter();
     let (Some(before), Some(after)) = (found.next(), found.next()) else {
-        return Err(Failure::new("the kernel gave no plan", "report this"));
+        return Err(Failure::new("the planner produced no plan", "report this as a bug"));
     };
     let planned = words::what_if(fleet, lose, before.plan.as_ref(), after.plan.as_ref(), after.gaps);
     answer(out, &WhatIf { pod_starts: PodStartLine::all(fleet, &after.starts), ..planned }, "STEADY")
@@ -66,13 +66,13 @@ fn place(fleet: &Fleet, text: &str) -> Result<Accused, Failure> {
     found.ok_or_else(|| {
         let known: Vec<String> = fleet.regions.iter().map(|r| r.name.to_string()).collect();
         Failure::usage(
-            format!("the fleet has no place `{text}`"),
-            format!("name a provider or one of: {}", known.join(", ")),
+            format!("the fleet has no provider or region `{text}`"),
+            format!("use a provider or one of: {}", known.join(", ")),
         )
     })
 }
 
-/// What a class meets, in a few words.
+/// A short description of how a split is served.
 pub(crate) fn text(line: &SplitLine) -> String {
     match line.serving.as_str() {
         "routed" => {
@@ -81,15 +81,15 @@ pub(crate) fn text(line: &SplitLine) -> String {
             let shed = if line.shed_bps > 0 { format!(" · {} shed", percent(line.shed_bps)) } else { String::new() };
             shares.join(" · ") + &shed
         }
-        "wrong-jurisdiction" => "451: not from here".to_owned(),
-        _ => "503: no place".to_owned(),
+        "wrong-jurisdiction" => "451: wrong jurisdiction".to_owned(),
+        _ => "503: no region available".to_owned(),
     }
 }
 
 fn print(planned: &WhatIf, steady: &str) {
     let rows = planned.before.iter().enumerate().map(|(i, before)| {
         let then = match planned.after.get(i) {
-            None => "no plan: stays".to_owned(),
+            None => "no plan: unchanged".to_owned(),
             Some(after) if before == after => "as before".to_owned(),
             Some(after) => text(after),
         };
@@ -116,8 +116,8 @@ fn print(planned: &WhatIf, steady: &str) {
 }
 
 fn print_outlook(outlook: &CostOutlook) {
-    let prices = if outlook.prices.is_empty() { "the prices of now".to_owned() } else { outlook.prices.join(", ") };
-    out!("\nthe day after, at {prices}, if nothing else changed:");
+    let prices = if outlook.prices.is_empty() { "current prices".to_owned() } else { outlook.prices.join(", ") };
+    out!("\nover the next day, at {prices}, if nothing else changes:");
     for later in &outlook.moves {
         let minutes = later.after_ms / 60_000;
         out!(
@@ -130,12 +130,12 @@ fn print_outlook(outlook: &CostOutlook) {
         );
     }
     if outlook.moves.is_empty() {
-        out!("  money moves nothing");
+        out!("  no cost moves");
     }
     for refused in &outlook.refused {
-        out!("  still refused  {refused}");
+        out!("  still blocked  {refused}");
     }
     let [now, then, end] =
         [outlook.hourly_now_micros, outlook.hourly_at_once_micros, outlook.hourly_end_micros].map(dollars);
-    out!("an hour costs {now} now, {then} at once, and {end} after that day");
+    out!("hourly cost: {now} now, {then} right after the change, {end} after a day");
 }

@@ -1,4 +1,5 @@
-//! `policy check`: compiles, runs the policy's own tests, lists every denial: those that the permitted sets ask for too.
+//! `policy check`: compiles the policy, runs its tests and lists every denial, including those that the permitted sets
+//! also require.
 
 use crate::args::{Output, PolicyVerb};
 use crate::config::{hex, load};
@@ -15,7 +16,7 @@ struct Checked {
     bundle: String,
     tests: Vec<(String, bool, String)>,
     denials: Vec<String>,
-    /// What policy allowed and the configuration forbids: the configuration won.
+    /// Moves that the policy allows but the configuration forbids. The configuration wins.
     widenings_refused: Vec<String>,
     faults: Vec<String>,
 }
@@ -36,7 +37,7 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
     };
     let loaded = load(dir)?;
     let mend = |e: tidegate_controller::policy::PolicyError| {
-        Failure::new(format!("TG-2004 {e}"), "mend the policy; `tidegate explain TG-2004`").with_code(4)
+        Failure::new(format!("TG-2004 {e}"), "fix the policy; see `tidegate explain TG-2004`").with_code(4)
     };
     let bundle = Bundle::compile(loaded.policy.clone()).map_err(mend)?;
     let tests = run_tests(&bundle, &loaded.policy_tests).map_err(mend)?;
@@ -72,7 +73,7 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
             out!("- {denial}");
         }
         for widening in &c.widenings_refused {
-            out!("{} the policy allows {widening}; the configuration forbids it and wins", state("warning"));
+            out!("{} the policy allows {widening}, but the configuration forbids it and takes precedence", state("warning"));
         }
         eprintln!(
             "bundle {} · {} tests · {} denials · {} widenings refused",

@@ -1,11 +1,11 @@
-//! Every command that a page, an alert or a hint prints is one that the command line takes: whoever follows a hint at
-//! 03:00 must not be told that a flag is missing. A test only.
+//! Tests that every `tidegate` command shown in docs, alerts and hints parses, so that following a hint during an
+//! incident never fails on a missing flag.
 
 use crate::args::Cli;
 use clap::{CommandFactory, Parser};
 use std::path::{Path, PathBuf};
 
-/// Where commands are printed; files or folders below the repository's root.
+/// Files and directories to scan, relative to the repository root.
 const PLACES: &[&str] = &[
     "README.md",
     "ARCHITECTURE.md",
@@ -25,7 +25,7 @@ fn files(path: &Path, into: &mut Vec<PathBuf>) {
     if path.is_file() {
         let wanted = ["md", "yml", "yaml", "service", "rs"];
         let wanted = path.extension().is_some_and(|e| wanted.iter().any(|w| e == *w));
-        // A test's text is no hint.
+        // Commands in tests are not hints.
         let test = ["tests.rs", "alerts_test.yml", "cost_alerts_test.yml", "printed.rs"]
             .iter()
             .any(|name| path.ends_with(name));
@@ -42,7 +42,7 @@ fn files(path: &Path, into: &mut Vec<PathBuf>) {
     }
 }
 
-/// The commands of one file: whole lines of code blocks, and spans between back-quotes.
+/// Extracts the commands in a file from code block lines and backtick spans.
 fn commands(path: &Path, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut prose = String::new();
@@ -55,7 +55,7 @@ fn commands(path: &Path, text: &str) -> Vec<String> {
         } else if fenced {
             found.extend(trimmed.trim_start_matches("$ ").strip_prefix("tidegate ").map(str::to_owned));
         } else if !(rust && trimmed.starts_with("//")) {
-            // A span may be broken over two lines of a paragraph, never over paragraphs or lines of a program.
+            // A span may wrap within a paragraph, but not across paragraphs or lines of code.
             prose.push_str(trimmed.trim_end());
             prose.push_str(if rust || trimmed.is_empty() { "\n" } else { " " });
         }
@@ -67,11 +67,11 @@ fn commands(path: &Path, text: &str) -> Vec<String> {
     found
 }
 
-/// Words as a shell gives them to the program, up to a comment, a pipe or another command.
+/// Splits a command into arguments as a shell would, stopping at a comment, a pipe or another command.
 fn words(command: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let (mut word, mut quote, mut open) = (String::new(), None, false);
-    // Hints stand in strings of programs, where quotes are escaped.
+    // Hints inside string literals have escaped quotes.
     for c in command.replace("\\\"", "\"").chars() {
         match (quote, c) {
             (Some(q), c) if c == q => quote = None,
@@ -96,7 +96,7 @@ fn words(command: &str) -> Vec<String> {
     words
 }
 
-/// `pause|resume` stands for each of the two.
+/// Expands `pause|resume` into one command per alternative.
 fn alternatives(words: &[String]) -> Vec<Vec<String>> {
     let Some(at) = words.iter().position(|w| w.contains('|')) else { return vec![words.to_vec()] };
     let one = |choice: &str| {
@@ -107,7 +107,7 @@ fn alternatives(words: &[String]) -> Vec<Vec<String>> {
     words[at].split('|').map(one).collect()
 }
 
-/// Names of verbs alone, as prose speaks of them: `tidegate drain`, `tidegate config check`.
+/// Whether the words only name a command, as prose does: `tidegate drain`, `tidegate config check`.
 fn names_a_verb(words: &[String]) -> bool {
     let mut tree = Cli::command();
     words.iter().all(|word| match tree.find_subcommand(word).cloned() {
@@ -127,13 +127,13 @@ fn every_command_that_is_printed_is_taken() {
     let (mut count, mut bad) = (0, Vec::new());
     for path in paths {
         let text = std::fs::read_to_string(&path).expect("UTF-8");
-        // A page explains verbs by their names too. A hint or an alert says what to type.
+        // Docs may just name a command. A hint or alert must be complete.
         let prose = path.extension().is_some_and(|e| e == "md");
         for command in commands(&path, &text) {
             for words in alternatives(&words(&command)) {
                 count += 1;
                 if let Err(error) = Cli::try_parse_from(std::iter::once("tidegate".to_owned()).chain(words.clone()))
-                    // Help is an answer, not a fault.
+                    // Help output is not an error.
                     && error.use_stderr()
                     && !(prose && names_a_verb(&words))
                 {
@@ -144,7 +144,7 @@ fn every_command_that_is_printed_is_taken() {
         }
     }
     assert!(bad.is_empty(), "{}", bad.join("\n"));
-    assert!(count > 80, "only {count} commands were found: is the reading of pages broken?");
+    assert!(count > 80, "only {count} commands were found: is the extraction broken?");
 }
 
 #[test]

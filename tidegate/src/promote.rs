@@ -1,4 +1,4 @@
-//! `switchover` and `promote`: the order, and the wait until writes are served again.
+//! `switchover` and `promote`: sends the command and waits until writes are served again.
 
 use crate::args::{self, Output};
 use crate::client::Client;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tidegate_api::{Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRequest, Databases};
 use tidegate_domain::Name;
 
-/// Between two looks at how far it is.
+/// Interval between progress polls.
 const LOOK: Duration = Duration::from_millis(100);
 
 pub(crate) async fn switchover(
@@ -33,7 +33,7 @@ pub(crate) async fn promote(client: &Client, out: Output, wish: &args::Promote) 
 
 async fn give(client: &Client, out: Output, flags: &args::DatabaseOrder, order: DatabaseOrder) -> Result<u8, Failure> {
     let name = Name::new(&flags.database)
-        .map_err(|e| Failure::usage(format!("no database can be called so: {e}"), "`tidegate replicas` lists them"))?;
+        .map_err(|e| Failure::usage(format!("invalid database name: {e}"), "`tidegate replicas` lists them"))?;
     let reason = flags.reason.clone().unwrap_or_else(|| "a dry run".to_owned());
     let request = DatabaseRequest { order, reason, dry_run: flags.dry_run };
     let answer: DatabaseAnswer = client.post(&format!("/v1/databases/{name}/orders"), &request).await?;
@@ -44,23 +44,23 @@ async fn give(client: &Client, out: Output, flags: &args::DatabaseOrder, order: 
     eprintln!("{}", answer.steps.join("\n"));
     let ended = tokio::time::timeout(Duration::from_millis(flags.timeout), ended(client, name.as_str(), epoch)).await;
     let database = ended.map_err(|_| {
-        let why = format!("{name} takes no writes yet after {}", age(flags.timeout));
-        Failure::new(why, "the server goes on; `tidegate replicas -w` shows how far it is").with_code(TIMED_OUT)
+        let why = format!("{name} is still not accepting writes after {}", age(flags.timeout));
+        Failure::new(why, "the server is still working on it; watch with `tidegate replicas -w`").with_code(TIMED_OUT)
     })??;
     let found = Databases { api_version: answer.api_version, databases: vec![database.clone()] };
     show(out, &found, |_| print(&database))?;
     let why = match answer.to {
         _ if !database.serves => format!("{name} is BLOCKED"),
         Some(to) if database.primary.as_ref() != Some(&to) => {
-            format!("{to} did not become primary; another member serves")
+            format!("{to} did not become primary; another member is serving")
         }
         Some(_) | None => return Ok(0),
     };
-    Err(Failure::new(why, format!("`tidegate explain database {name}` says why"))
+    Err(Failure::new(why, format!("run `tidegate explain database {name}` for the cause"))
         .with_code(Code::PromotionRefused.exit()))
 }
 
-/// The database once it serves or is blocked, in `epoch` or later. A change of the driving server is waited out.
+/// Waits until the database is serving or blocked in `epoch` or later. Retries across a change of leader.
 async fn ended(client: &Client, name: &str, epoch: u64) -> Result<DatabaseLine, Failure> {
     loop {
         tokio::time::sleep(LOOK).await;

@@ -1,4 +1,4 @@
-//! What is: status, verdicts, members, edges, splits, checks.
+//! Read-only commands: `status`, `verdicts`, `members`, `edges`, `splits` and `check`.
 
 use crate::args::Output;
 use crate::client::Client;
@@ -29,12 +29,12 @@ fn print_status(s: &Status) {
     );
     if let Some(driver) = &s.driver {
         let who = match (driver.here, driver.name.as_str()) {
-            (true, name) => format!("{name}, the one that was asked"),
-            (false, "") if s.store != "ok" => "NOBODY that this server sees: look at its store, below".to_owned(),
-            (false, "") => "NOBODY: another server takes over within seconds".to_owned(),
-            (false, name) => format!("{name} at {}; the one that was asked follows", driver.api),
+            (true, name) => format!("{name} (this server)"),
+            (false, "") if s.store != "ok" => "NONE visible to this server: check its store status below".to_owned(),
+            (false, "") => "NONE: another server should take over within seconds".to_owned(),
+            (false, name) => format!("{name} at {}; this server is a follower", driver.api),
         };
-        out!("driver       {who}");
+        out!("leader       {who}");
     }
     let down: Vec<String> =
         s.unwell.iter().map(|u| format!("{} {} for {} ({})", u.what, u.health, age(u.for_ms), u.evidence)).collect();
@@ -56,7 +56,7 @@ fn print_status(s: &Status) {
     );
     let drains: Vec<String> =
         s.drains.iter().map(|d| format!("#{} {} by {} ({}), {}", d.id, d.place, d.by, d.reason, d.phase)).collect();
-    let plain = if s.insecure_plaintext { " · INSECURE: plain text beyond loopback" } else { "" };
+    let plain = if s.insecure_plaintext { " · INSECURE: plaintext beyond loopback" } else { "" };
     out!("drains       {} · store {}{plain}", listed(&drains, "none"), s.store);
     if let Some(cost) = &s.cost {
         out!("cost         {cost}");
@@ -101,7 +101,7 @@ pub(crate) async fn verdicts(client: &Client, out: Output, all: bool) -> Result<
     Ok(0)
 }
 
-/// Without `--all`, votes are shown on so many that are not well.
+/// Without `--all`, votes are shown for at most this many unhealthy subjects.
 const VOTED_MAX: usize = 12;
 
 fn unwell<'a>(shown: &[&'a VerdictLine]) -> Vec<&'a VerdictLine> {
@@ -122,7 +122,7 @@ pub(crate) fn verdict_table(verdicts: &[&VerdictLine]) -> comfy_table::Table {
     table(&["KIND", "NAME", "VERDICT", "FOR", "ELIGIBLE", "AGREEING"], rows.collect())
 }
 
-/// How many agree and from how many providers. The column beside it shows parts, `6 of 7`, and this is none.
+/// Formats the number of agreeing voters and their providers, avoiding the `6 of 7` form of the adjacent column.
 fn agreeing(v: &VerdictLine) -> String {
     match (v.agreeing, v.agreeing_providers) {
         (0, _) => "none".to_owned(),
@@ -170,12 +170,12 @@ pub(crate) async fn members(client: &Client, out: Output) -> Result<u8, Failure>
     Ok(0)
 }
 
-/// How far a clock is ahead of the one of the server that was asked.
+/// Formats a clock offset from the queried server.
 fn clock(ahead_ms: Option<i64>, error_ms: u64) -> String {
     ahead_ms.map_or_else(|| "unknown".to_owned(), |ahead| format!("{ahead:+} ms ±{error_ms}"))
 }
 
-/// Several servers on one store, the one that was asked first.
+/// The table of servers sharing a store, starting with the queried one.
 fn server_table(servers: &[ServerLine]) -> comfy_table::Table {
     let rows = servers.iter().map(|s| {
         vec![
@@ -191,16 +191,16 @@ fn server_table(servers: &[ServerLine]) -> comfy_table::Table {
     table(&["SERVER", "PART", "STATE", "VERSION", "CLOCK", "EDGES", "SERVES"], rows.collect())
 }
 
-/// `version`, for programs.
+/// JSON output of `version`.
 #[derive(Debug, Serialize)]
 struct Versions {
     api_version: &'static str,
     command: &'static str,
     /// By server.
     servers: BTreeMap<String, String>,
-    /// By prober; those that are older than this question are not there.
+    /// By prober. Probers too old to report a version are omitted.
     probers: BTreeMap<String, String>,
-    /// Tidegate's own, by node.
+    /// Tidegate's own edge proxies, by node.
     edges: BTreeMap<String, String>,
     /// Whether any two differ.
     mixed: bool,
@@ -235,13 +235,13 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
             out!("{kind:<8} {}", versions_sentence(present));
         }
         if v.mixed {
-            out!("{} more than one version runs: `tidegate explain runbook mixed-versions`", state("warning"));
+            out!("{} mixed versions are running: see `tidegate explain runbook mixed-versions`", state("warning"));
         }
     })?;
     Ok(0)
 }
 
-/// What Tidegate's own edges call themselves, before their version.
+/// User agent prefix of Tidegate's own edge proxies.
 const OWN_EDGE: &str = "tidegate-edge/";
 
 pub(crate) async fn edges(client: &Client, out: Output) -> Result<u8, Failure> {
@@ -284,8 +284,8 @@ pub(crate) async fn splits(client: &Client, out: Output) -> Result<u8, Failure> 
                 s.weights.iter().map(|w| format!("{} {}", w.region, percent(w.share_bps))).collect();
             let how = match s.serving.as_str() {
                 "routed" if s.shed_bps > 0 => format!("routed, {} shed", percent(s.shed_bps)),
-                "wrong-jurisdiction" => "451: not from here".to_owned(),
-                "no-place" => "503: no place".to_owned(),
+                "wrong-jurisdiction" => "451: wrong jurisdiction".to_owned(),
+                "no-place" => "503: no region available".to_owned(),
                 other => other.to_owned(),
             };
             vec![s.class.clone(), s.group.clone(), how, weights.join(" · ")]
@@ -301,7 +301,7 @@ pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>) ->
     loop {
         let answer = client.get::<Checks>("/v1/checks").await;
         let over = deadline.is_none_or(|d| tokio::time::Instant::now() >= d);
-        // What asking again cannot mend, a missing token for one, is no reason to wait.
+        // Do not wait on a non-retryable error, such as a missing token.
         let (checks, content) = match answer {
             Ok(checks) => {
                 let content = checks.checks.iter().all(|c| c.grade != "failed");
@@ -328,7 +328,7 @@ pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>) ->
     }
 }
 
-/// Between two rounds of `check --wait`.
+/// Interval between attempts of `check --wait`.
 const CHECK_AGAIN: Duration = Duration::from_millis(250);
 
 fn print_checks(checks: &Checks) {
@@ -339,7 +339,7 @@ fn print_checks(checks: &Checks) {
     out!("{}", table(&["", "CHECK", "FOUND", "MEND", "HELP"], rows.collect()));
 }
 
-/// The page to read on. A check of a newer server is met by the page that leads to all others.
+/// The page to read for a check. Unknown checks from a newer server get the runbook index.
 fn help(check: &str) -> &'static str {
     match check {
         "a plan is committed" => "docs/runbooks/plan-refused.md",

@@ -1,4 +1,4 @@
-//! Replicated databases: who takes writes, how far the others are, and why nobody is promoted.
+//! `replicas` and `explain database`: the primary, replication lag and failover blockers.
 
 use crate::args::Output;
 use crate::client::Client;
@@ -14,7 +14,7 @@ async fn find(client: &Client, only: Option<&str>) -> Result<Databases, Failure>
         found.databases.retain(|database| database.name == only);
         if found.databases.is_empty() {
             let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            return Err(Failure::usage(format!("no server drives a database `{only}`"), format!("there is: {known}")));
+            return Err(Failure::usage(format!("database `{only}` is not managed by Tidegate"), format!("managed databases: {known}")));
         }
     }
     Ok(found)
@@ -23,7 +23,7 @@ async fn find(client: &Client, only: Option<&str>) -> Result<Databases, Failure>
 pub(crate) async fn replicas(client: &Client, out: Output, only: Option<&str>) -> Result<u8, Failure> {
     show(out, &find(client, only).await?, |found| {
         if found.databases.is_empty() {
-            out!("no database is driven: `xds-server --databases DIR` names their files");
+            out!("no managed databases: configure them with `xds-server --databases DIR`");
         }
         found.databases.iter().for_each(print);
     })?;
@@ -39,10 +39,10 @@ fn print_why(database: &DatabaseLine) {
     print(database);
     if let Some(promotion) = &database.last_promotion {
         if let Some(until) = promotion.safe_until_ms {
-            out!("  all that was acknowledged before {} is kept", when(until));
+            out!("  all writes acknowledged before {} are safe", when(until));
         }
         for line in &promotion.passed_over {
-            out!("  passed over then: {} {}", line.member.as_deref().unwrap_or_default(), line.why);
+            out!("  not chosen: {} {}", line.member.as_deref().unwrap_or_default(), line.why);
         }
     }
     match database.writes_wait_for {
@@ -56,12 +56,12 @@ fn print_why(database: &DatabaseLine) {
                 && database.outlook.iter().all(|line| line.member.as_ref() != Some(name))
         };
         for name in database.members.iter().map(|member| &member.name).filter(is_free) {
-            out!("  {name} could follow");
+            out!("  {name} could be promoted");
         }
         database.outlook.iter().for_each(print_obstacle);
     }
     if let Some(first) = database.timeline.first() {
-        out!("its newest failover, from {}:", when(first.at_ms));
+        out!("latest failover, started {}:", when(first.at_ms));
         for event in &database.timeline {
             let about = if event.kind == "decision" { format!("traffic, {}: ", event.about) } else { String::new() };
             out!("  {:>+6} ms  {about}{}", event.at_ms.saturating_sub(first.at_ms), event.text);
@@ -71,7 +71,7 @@ fn print_why(database: &DatabaseLine) {
 
 fn print_obstacle(obstacle: &ObstacleLine) {
     let who = obstacle.member.as_ref().map_or_else(String::new, |member| format!("{member} "));
-    out!("  {who}{}; lifted when: {} (runbook {})", obstacle.why, obstacle.lift, obstacle.runbook);
+    out!("  {who}{}; clears when: {} (runbook {})", obstacle.why, obstacle.lift, obstacle.runbook);
 }
 
 pub(crate) fn print(database: &DatabaseLine) {
@@ -79,7 +79,7 @@ pub(crate) fn print(database: &DatabaseLine) {
     let primary = database.primary.as_deref().unwrap_or("unknown");
     out!("{}  {phase} · epoch {} · primary {primary}", database.name, database.epoch);
     if let Some(trouble) = &database.trouble {
-        out!("as it was read last: {trouble}");
+        out!("showing the last known state: {trouble}");
     }
     let rows = database.members.iter().map(|member| {
         vec![
@@ -105,12 +105,12 @@ pub(crate) fn print(database: &DatabaseLine) {
     }
     if !database.obstacles.is_empty() {
         let what =
-            if database.phase == "blocked" { "nobody is promoted" } else { "its primary is down and left alone" };
+            if database.phase == "blocked" { "promotion is blocked" } else { "the primary is down, but failover cannot start" };
         out!("{what}:");
     }
     database.obstacles.iter().for_each(print_obstacle);
     if !database.lifted_by.is_empty() {
-        out!("the least that lifts it: {}", database.lifted_by.join("; "));
+        out!("minimum to unblock: {}", database.lifted_by.join("; "));
     }
     for risk in &database.risks {
         out!("at risk: {risk}");

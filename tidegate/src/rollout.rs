@@ -1,4 +1,4 @@
-//! `config diff DIR`, `apply`, `history`, `rollback`: a configuration on its way, against what runs.
+//! `config diff DIR`, `apply`, `history` and `rollback`: commands that work against the active configuration.
 
 use crate::args::{Output, Sending};
 use crate::client::Client;
@@ -16,33 +16,33 @@ use tidegate_api::{
 };
 use tidegate_config::{Loaded, load_documents};
 
-/// Between two looks at a rollout.
+/// Interval between polls of a rollout.
 const LOOK: Duration = Duration::from_millis(200);
-/// So many changes of a revision are named in a list.
+/// Maximum changes listed per revision.
 const NAMED: usize = 3;
 
-/// What a server sent, read by this command.
+/// Parses a configuration received from the server.
 fn read(of: &Configuration) -> Result<Loaded, Failure> {
     let texts = of.documents.iter().map(|d| (d.name.clone(), d.text.clone())).collect();
     load_documents(texts).map_err(|faults| {
-        let what = format!("revision {} of the server cannot be read by this command:\n{faults}", of.revision);
-        Failure::new(what, "are server and command of one version? `tidegate version` tells")
+        let what = format!("this command cannot read the server's revision {}:\n{faults}", of.revision);
+        Failure::new(what, "run `tidegate version` to check that the server and this command have the same version")
     })
 }
 
-/// What runs.
+/// Fetches the active configuration.
 pub(crate) async fn live(client: &Client) -> Result<(String, Loaded), Failure> {
     let found: Configuration = client.get("/v1/config").await?;
     Ok((found.revision.clone(), read(&found)?))
 }
 
-/// What `dir` changes of what runs.
+/// Compares `dir` with the active configuration.
 pub(crate) async fn diff(client: &Client, out: Output, dir: &Path) -> Result<u8, Failure> {
     let new = load(dir)?;
     diff::told(out, &between(&live(client).await?.1, &new)?)
 }
 
-/// What was sent and what came of it, for programs.
+/// JSON output of a rollout.
 #[derive(Debug, Serialize)]
 struct Applied<'a> {
     api_version: &'static str,
@@ -52,12 +52,12 @@ struct Applied<'a> {
 
 pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, how: &Sending) -> Result<u8, Failure> {
     let new = load(dir)?;
-    // Of one reading: what a person confirms is what is sent.
+    // Read the files once, so that the operator confirms exactly what is sent.
     let documents = documents(&new)?;
     send(client, out, (new, documents), how).await
 }
 
-/// Shows what changes, asks, sends, and sees it through.
+/// Shows the changes, asks for confirmation, starts the rollout and waits for it.
 async fn send(
     client: &Client,
     out: Output,
@@ -86,7 +86,7 @@ async fn send(
         dry_run,
         reason: how.reason.clone(),
     };
-    // Whatever would be refused is known before anybody is asked.
+    // Do a dry run first, so that errors appear before the prompt.
     let ahead: RolloutBegun = client.post("/v1/config/rollouts", &wish(true)).await?;
     ahead.sentences.iter().for_each(|sentence| eprintln!("{sentence}"));
     if how.dry_run {
@@ -94,16 +94,16 @@ async fn send(
     }
     if !how.yes {
         confirm()?;
-        // The server's own guard is the revision, which a change of the policy alone leaves as it is.
+        // The server only compares revisions, which a policy-only change does not affect.
         if !between(&old, &live(client).await?.1)?.same {
             return Err(Failure::new(
-                "another configuration was taken meanwhile, nothing was sent",
-                "look at the new difference",
+                "another configuration was applied concurrently; nothing was sent",
+                "review the new diff",
             ));
         }
     }
     let begun: RolloutBegun = client.post("/v1/config/rollouts", &wish(false)).await?;
-    // It is on its way, whether or not anybody still reads.
+    // The rollout has started, so keep waiting even if stdout closes.
     go_on_without_stdout();
     let rollout = see_through(client, begun.id).await?;
     let back = rollout.stage == "rolled back";
@@ -111,20 +111,20 @@ async fn send(
     ended(Some(rollout))?;
     if back {
         let code = Code::RolledBack;
-        let what = format!("{} {}: edge {edge} tried {to}: {why}", code.text(), code.title());
-        let next = "no other edge has seen it; mend it and send it again, `tidegate explain TG-2012` says more";
+        let what = format!("{} {}: canary {edge} failed on {to}: {why}", code.text(), code.title());
+        let next = "no other edge received it; fix it and apply it again, or see `tidegate explain TG-2012`";
         return Err(Failure::new(what, next).with_code(code.exit()));
     }
     Ok(0)
 }
 
-/// A person's word. Where there is none, nothing is sent.
+/// Prompts for confirmation. Fails if stdin is not a terminal.
 fn confirm() -> Result<(), Failure> {
     let stdin = std::io::stdin();
     if !stdin.is_terminal() {
-        return Err(Failure::usage("nobody can be asked here, nothing was sent", "say --yes if it is meant"));
+        return Err(Failure::usage("cannot prompt for confirmation without a terminal; nothing was sent", "pass --yes to confirm"));
     }
-    eprint!("Send it? [y/N] ");
+    eprint!("Apply it? [y/N] ");
     let mut answer = String::new();
     let read = std::io::stderr().flush().and_then(|()| stdin.lock().read_line(&mut answer));
     match (read, answer.trim()) {
@@ -133,7 +133,8 @@ fn confirm() -> Result<(), Failure> {
     }
 }
 
-/// Returns when it is taken or taken back. A server that does not answer is asked again: whoever drives next ends it.
+/// Waits until the rollout is applied or rolled back. Retries while the server is unreachable, because the next leader
+/// finishes it.
 async fn see_through(client: &Client, id: u64) -> Result<RolloutLine, Failure> {
     let mut told = String::new();
     loop {
@@ -141,7 +142,7 @@ async fn see_through(client: &Client, id: u64) -> Result<RolloutLine, Failure> {
             Ok(line) if line.ended_ms.is_some() => return Ok(line),
             Ok(RolloutLine { edge, stage, why, .. }) if why.is_empty() => format!("edge {edge}: {stage}"),
             Ok(RolloutLine { edge, stage, why, .. }) => format!("edge {edge}: {stage} ({why})"),
-            Err(failure) if failure.after == After::Again => format!("{}; asking again", failure.message),
+            Err(failure) if failure.after == After::Again => format!("{}; retrying", failure.message),
             Err(failure) => return Err(failure),
         };
         if news != told {
@@ -169,7 +170,7 @@ pub(crate) async fn history(client: &Client, out: Output) -> Result<u8, Failure>
     Ok(0)
 }
 
-/// Takes back what an edge tries; else sends an earlier revision, the same way as a new one.
+/// Rolls back the running canary or, if there is none, rolls out an earlier revision.
 pub(crate) async fn rollback(
     client: &Client,
     out: Output,
@@ -189,16 +190,17 @@ pub(crate) async fn rollback(
     send(client, out, (loaded, old.documents), how).await
 }
 
-/// The newest one of that name, or the last that was taken before the one that runs and had other files.
+/// Finds the latest rollout matching `wanted`, or by default the last applied one before the active one that had
+/// different files.
 fn earlier<'a>(all: &'a [RolloutLine], wanted: Option<&str>) -> Result<&'a RolloutLine, Failure> {
-    let next = "`tidegate config history` lists all";
+    let next = "`tidegate config history` lists all rollouts";
     if let Some(wanted) = wanted {
         let named = |r: &&RolloutLine| r.to == wanted || r.id.to_string() == wanted;
         let found = all.iter().rfind(named);
         if all.iter().filter(named).any(|r| found.is_some_and(|newest| newest.documents != r.documents)) {
             let ids: Vec<String> = all.iter().filter(named).map(|r| r.id.to_string()).collect();
             let what =
-                format!("revision {wanted} was sent with different files: name one of the IDs {}", ids.join(", "));
+                format!("revision {wanted} was sent with different files: use one of the IDs {}", ids.join(", "));
             return Err(Failure::usage(what, next));
         }
         return found.ok_or_else(|| Failure::usage(format!("no configuration `{wanted}` was sent"), next));

@@ -1,4 +1,4 @@
-//! The runbooks, inside the command: an alert names one by its path, and at 03:00 there may be no network to look it up.
+//! Runbooks built into the command. Alerts name them by path, and there may be no network during an incident.
 
 use crate::args::Output;
 use crate::failure::Failure;
@@ -6,7 +6,7 @@ use crate::show;
 use crate::ui::out;
 use serde::Serialize;
 
-/// Where an alert's annotation `runbook` says that they are.
+/// Path prefix used in an alert's `runbook` annotation.
 const FOLDER: &str = "docs/runbooks/";
 
 macro_rules! pages {
@@ -71,7 +71,7 @@ pages!(
     "workload-problem",
 );
 
-/// `explain runbook NAME`, for programs.
+/// JSON output of `explain runbook NAME`.
 #[derive(Debug, Serialize)]
 struct Runbook<'a> {
     api_version: &'static str,
@@ -79,16 +79,16 @@ struct Runbook<'a> {
     page: &'static str,
 }
 
-/// The name in `docs/runbooks/provider-down.md`.
+/// Extracts the name from a path such as `docs/runbooks/provider-down.md`.
 pub(crate) fn named(path: &str) -> Option<&str> {
     path.strip_prefix(FOLDER).map(|file| file.strip_suffix(".md").unwrap_or(file))
 }
 
-/// Prints the page of that name.
+/// Prints the named runbook.
 pub(crate) fn print(out: Output, name: &str) -> Result<u8, Failure> {
     let Some((name, page)) = PAGES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
         let known: Vec<&str> = PAGES.iter().map(|(name, _)| *name).collect();
-        return Err(Failure::usage(format!("there is no runbook {name}"), format!("there are {}", known.join(", "))));
+        return Err(Failure::usage(format!("there is no runbook {name}"), format!("available runbooks: {}", known.join(", "))));
     };
     show(out, &Runbook { api_version: tidegate_api::VERSION, runbook: name, page }, |r| out!("{}", r.page))?;
     Ok(0)

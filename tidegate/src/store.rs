@@ -1,4 +1,4 @@
-//! What the servers have recorded, as a file.
+//! `store backup` and `store verify`.
 
 use crate::args::Output;
 use crate::client::Client;
@@ -12,36 +12,36 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use tidegate_store::record::{BackupError, BackupPart, BackupReader};
 
-/// What is in a backup.
+/// Summary of a backup file.
 #[derive(Debug, Serialize)]
 struct Contents {
     api_version: &'static str,
     file: String,
-    /// Milliseconds since 1970.
+    /// Creation time, in Unix milliseconds.
     made_at_ms: i64,
-    /// Of the server that made it.
+    /// Version of the server that created it.
     version: String,
     keys: u64,
     blobs: u64,
     bytes: u64,
 }
 
-/// Writes a backup, reads it again to its end, and only then gives it its name.
+/// Writes a backup to a temporary file, verifies it, and then renames it into place.
 pub(crate) async fn backup(client: &Client, out: Output, file: &Path) -> Result<u8, Failure> {
     let failed = |e: &dyn std::fmt::Display| {
-        Failure::new(format!("{}: {e}", file.display()), "nothing was kept; mend that and run it again")
+        Failure::new(format!("{}: {e}", file.display()), "nothing was saved; fix the problem and run it again")
     };
     if file.exists() {
-        let why = format!("{} is there already", file.display());
-        return Err(Failure::usage(why, "name a new file: a backup never takes the place of another"));
+        let why = format!("{} already exists", file.display());
+        return Err(Failure::usage(why, "use a new file name: backups are never overwritten"));
     }
     let mut unfinished = file.as_os_str().to_owned();
     unfinished.push(".part");
     let unfinished = PathBuf::from(unfinished);
-    // It holds the configuration and who did what.
+    // Restrict the mode, because it contains the configuration and the audit log.
     let opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished);
     let opened = opened.map_err(|e| {
-        let next = "nothing was written; if another backup was broken off there, take its file away";
+        let next = "nothing was written; if an interrupted backup left this file, delete it";
         Failure::new(format!("{}: {e}", unfinished.display()), next)
     })?;
     let part = Part(unfinished);
@@ -54,7 +54,7 @@ pub(crate) async fn backup(client: &Client, out: Output, file: &Path) -> Result<
     tell(out, &Contents { file: file.display().to_string(), ..contents })
 }
 
-/// Takes the unfinished file away, however the verb ends.
+/// Deletes the temporary file on drop.
 struct Part(PathBuf);
 impl Drop for Part {
     fn drop(&mut self) {
@@ -64,7 +64,7 @@ impl Drop for Part {
 
 pub(crate) fn verify(out: Output, file: &Path) -> Result<u8, Failure> {
     let contents =
-        read(file).map_err(|e| Failure::new(format!("{}: {e}", file.display()), "restore another backup"))?;
+        read(file).map_err(|e| Failure::new(format!("{}: {e}", file.display()), "use another backup"))?;
     tell(out, &contents)
 }
 
@@ -96,7 +96,7 @@ fn tell(out: Output, contents: &Contents) -> Result<u8, Failure> {
         let Contents { api_version: _, file, made_at_ms, version, keys, blobs, bytes } = c;
         let at = when(*made_at_ms);
         out!(
-            "{} {file} is whole: made {at} by version {version}, {keys} keys, {blobs} blobs, {bytes} bytes",
+            "{} {file} is complete: created {at} by version {version}, {keys} keys, {blobs} blobs, {bytes} bytes",
             state("ok")
         );
     })?;

@@ -1,4 +1,5 @@
-//! Data on stdout, talk on stderr. Colour only on a terminal and never as the only sign; NO_COLOR is obeyed.
+//! Output helpers. Data goes to stdout and messages to stderr. Colour is used only on a terminal, is never the only
+//! signal, and respects NO_COLOR.
 
 use comfy_table::{Cell, Color, ContentArrangement, Table, presets};
 use std::fmt;
@@ -9,29 +10,29 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 macro_rules! out {
     ($($words:tt)*) => { $crate::ui::put(format_args!("{}\n", format_args!($($words)*))) };
 }
-/// The same without an end of line.
+/// Like `out!`, without the newline.
 macro_rules! out_raw {
     ($($words:tt)*) => { $crate::ui::put(format_args!($($words)*)) };
 }
 pub(crate) use {out, out_raw};
 
-/// What has become of stdout: 0 it is well, else the exit code that its loss is worth plus one.
+/// 0 while stdout works; otherwise the resulting exit code plus one.
 static LOST: AtomicU8 = AtomicU8::new(0);
-/// Whether the work goes on when stdout is lost.
+/// Whether the command continues after stdout fails.
 static GOES_ON: AtomicBool = AtomicBool::new(false);
 
-/// The work matters more than its words from here on: a lost stdout is kept in mind and told by the exit code.
+/// From now on, a stdout failure affects only the exit code and does not stop the command.
 pub(crate) fn go_on_without_stdout() {
     GOES_ON.store(true, Ordering::Relaxed);
 }
 
-/// The exit code that what became of stdout asks for.
+/// The exit code caused by a stdout failure, or 0.
 pub(crate) fn ended() -> u8 {
     LOST.load(Ordering::Relaxed).saturating_sub(1)
 }
 
-/// Writes to stdout. A reader that has gone (`tidegate … | head`) is no failure; anything else, a full disk for one,
-/// is: whoever reads the file would take a part for the whole.
+/// Writes to stdout. A closed pipe (`tidegate … | head`) is not an error. Other failures, such as a full disk, are,
+/// because truncated output could be mistaken for complete output.
 pub(crate) fn put(words: fmt::Arguments<'_>) {
     if LOST.load(Ordering::Relaxed) != 0 {
         return;
@@ -40,7 +41,7 @@ pub(crate) fn put(words: fmt::Arguments<'_>) {
     let Err(error) = stdout.write_fmt(words).and_then(|()| stdout.flush()) else { return };
     let code = u8::from(error.kind() != ErrorKind::BrokenPipe);
     if code != 0 {
-        eprintln!("tidegate: the answer could not be written: {error}");
+        eprintln!("tidegate: cannot write the output: {error}");
     }
     if !GOES_ON.load(Ordering::Relaxed) {
         std::process::exit(i32::from(code));
@@ -48,7 +49,7 @@ pub(crate) fn put(words: fmt::Arguments<'_>) {
     LOST.store(code + 1, Ordering::Relaxed);
 }
 
-/// Whether a person sees stdout.
+/// Whether stdout is a terminal.
 pub(crate) fn terminal() -> bool {
     std::io::stdout().is_terminal()
 }
@@ -62,7 +63,7 @@ const RESET: &str = "\x1b[0m";
 const PAINTS: [(&str, Color); 3] =
     [("\x1b[32m", Color::DarkGreen), ("\x1b[33m", Color::DarkYellow), ("\x1b[31m", Color::DarkRed)];
 
-/// A word of state with its icon; coloured where that is allowed.
+/// Formats a state with its icon, in colour if allowed.
 pub(crate) fn state(word: &str) -> String {
     painted(word, colours())
 }
@@ -86,7 +87,7 @@ fn painted(word: &str, colours: bool) -> String {
     }
 }
 
-/// A table without frame that fits the terminal.
+/// A borderless table that fits the terminal.
 pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_header(header.to_vec());
@@ -96,8 +97,7 @@ pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> Table {
     table
 }
 
-/// The table counts every character of a text as a column, those of a colour too: the colour goes from the text to the
-/// cell.
+/// Moves colour from the text to the cell, because the table would count escape sequences as columns.
 fn cell(text: &str) -> Cell {
     let Some((mark, colour)) = PAINTS.iter().find(|(mark, _)| text.contains(mark)) else { return Cell::new(text) };
     Cell::new(text.replace(mark, "").replace(RESET, "")).fg(*colour)
@@ -108,7 +108,7 @@ pub(crate) fn percent(bps: u16) -> String {
     if bps.is_multiple_of(100) { format!("{} %", bps / 100) } else { format!("{}.{:02} %", bps / 100, bps % 100) }
 }
 
-/// Milliseconds, short.
+/// Formats milliseconds as a short duration.
 pub(crate) fn age(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
@@ -118,7 +118,7 @@ pub(crate) fn age(ms: u64) -> String {
     }
 }
 
-/// UTC time of day and date of a wall clock in milliseconds (civil-from-days after Howard Hinnant's public algorithm).
+/// Formats Unix milliseconds as a UTC date and time, using Howard Hinnant's civil-from-days algorithm.
 pub(crate) fn when(ms: i64) -> String {
     let (days, of_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
     let z = days + 719_468;
@@ -162,7 +162,7 @@ mod tests {
             PAINTS.iter().all(|(mark, _)| !mark.is_empty()) && coloured.contains('\x1b'),
             "no colour: {coloured:?}"
         );
-        // Whatever sequence paints a cell, it begins with ESC [ and ends with m.
+        // Every colour sequence starts with ESC [ and ends with m.
         let mut plain = String::new();
         let mut rest = coloured.as_str();
         while let Some(at) = rest.find("\x1b[") {

@@ -1,4 +1,4 @@
-//! Who is served what: a node names its client group as its locality's region.
+//! Admits xDS clients. A node's `locality.region` names its client group.
 
 use arc_swap::ArcSwap;
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use tidegate_domain::Fleet;
 use tidegate_identity::{Part, expect};
 use tidegate_xds::server::{Admission, Denied, NodeInfo, Variant};
 
-/// The groups of the fleet that is published.
+/// Client groups of the published fleet.
 #[derive(Debug, Default)]
 pub(crate) struct Groups(ArcSwap<BTreeSet<String>>);
 
@@ -29,7 +29,7 @@ impl Admission for Groups {
         }
         let known: Vec<&str> = groups.iter().map(String::as_str).collect();
         Err(Denied::Permission(format!(
-            "node `{}` has the locality region `{}`, which is no client group of the fleet; set node.locality.region to one of: {}",
+            "node `{}` has the locality region `{}`, which is not a client group of the fleet; set node.locality.region to one of: {}",
             node.id,
             node.region,
             known.join(", ")

@@ -1,4 +1,4 @@
-//! What the loop and the API share: immutable pictures, channels, and the tickets of people who wait.
+//! State shared by the main loop and the API: immutable snapshots, channels and pending operator requests.
 
 use crate::alerting::Paging;
 use crate::cluster::{Events, Home, Names, Peers, refusal};
@@ -25,38 +25,38 @@ use tokio::sync::{mpsc, oneshot};
 
 type Waiter = oneshot::Sender<Result<Answer, Denial>>;
 
-/// Shared by everything in the program.
+/// State shared by all tasks.
 pub(crate) struct App {
     pub(crate) flags: Serve,
-    /// This server's certificates; none: it speaks plain text.
+    /// This server's certificates; `None` for plaintext.
     pub(crate) identity: Option<Arc<Identity>>,
     pub(crate) model: ArcSwapOption<Model>,
     pub(crate) gossip: ArcSwap<tidegate_detector::gossip::shell::Snapshot>,
     pub(crate) engine: Engine,
     pub(crate) store: Arc<dyn Store>,
-    /// This server among those that share the store, and the edges of all.
+    /// The servers that share the store, and their edges.
     pub(crate) peers: Arc<Peers>,
-    /// Addresses of host names, those included that are not published yet.
+    /// Resolved host names, including those not published yet.
     pub(crate) names: Arc<Names>,
     pub(crate) inputs: mpsc::Sender<Input>,
-    /// Who is let in: what the token file says now.
+    /// Current contents of the token file.
     pub(crate) tokens: ArcSwap<Tokens>,
     pub(crate) events: Events,
     pub(crate) metrics: Metrics,
-    /// Places without an address, in words.
+    /// Messages about locations that have no address.
     pub(crate) unresolved: ArcSwap<Vec<String>>,
-    /// Whose the addresses in load reports are.
+    /// Maps addresses in load reports to endpoints.
     pub(crate) addresses: Arc<ArcSwap<Addresses>>,
-    /// Alertmanagers that are told what stands.
+    /// Sends active alerts to Alertmanagers.
     pub(crate) paging: Arc<Paging>,
-    /// Databases whose failover this server drives now.
+    /// Databases whose failover this server currently coordinates.
     pub(crate) databases: Arc<Databases>,
     pub(crate) market: Arc<Market>,
     /// The reports of cluster agents.
     pub(crate) discovery: Arc<Discovery>,
     /// Another server has taken the store.
     pub(crate) stopped: AtomicBool,
-    /// Join tokens that are open here.
+    /// Unredeemed join tokens issued by this server.
     pub(crate) invitations: Arc<Mutex<Invitations>>,
     tickets: Mutex<BTreeMap<Ticket, Waiter>>,
     next: AtomicU64,
@@ -101,7 +101,7 @@ impl App {
         }
     }
 
-    /// The newest picture, or the refusal to give one.
+    /// The latest snapshot, or a not-ready error.
     pub(crate) fn model(&self) -> Result<Arc<Model>, Box<ApiError>> {
         self.model.load_full().ok_or_else(|| {
             let why = "the store or the configuration is not loaded yet";
@@ -109,32 +109,32 @@ impl App {
         })
     }
 
-    /// Lets in whom these lines of a token file name, and nobody else; or says which line is wrong: then nothing changes.
+    /// Replaces the accepted tokens with those in `lines`. On error, nothing changes.
     pub(crate) fn let_in(&self, lines: &str) -> Result<(), String> {
         let tokens = Tokens::parse(lines)?;
         if tokens.count() == 0 && self.tokens.load().count() > 0 {
-            return Err("it names nobody any more, and would shut everybody out: write at least one line".to_owned());
+            return Err("the file has no tokens, which would lock everyone out; add at least one line".to_owned());
         }
         tracing::info!(tokens = tokens.count(), "token file read");
         self.tokens.store(Arc::new(tokens));
         Ok(())
     }
 
-    /// Asks the loop and waits for its answer.
+    /// Sends a command to the main loop and waits for the result.
     pub(crate) async fn ask(&self, by: &str, reason: &str, ask: Ask) -> Result<Answer, Box<ApiError>> {
         let ticket = Ticket(self.next.fetch_add(1, Ordering::Relaxed));
         let (answer, wait) = oneshot::channel();
         self.tickets.lock().unwrap_or_else(PoisonError::into_inner).insert(ticket, answer);
         let input = Input::Ask { ticket, by: by.to_owned(), reason: reason.to_owned(), ask };
-        let gone = || Box::new(ApiError::new(Code::Internal, "the server is shutting down", "ask another server"));
+        let gone = || Box::new(ApiError::new(Code::Internal, "the server is shutting down", "try another server"));
         self.inputs.send(input).await.map_err(|_| gone())?;
         wait.await.map_err(|_| gone())?.map_err(|denial| Box::new(refusal(denial)))
     }
 
-    /// Hands an answer to who waits for it.
+    /// Delivers a result to the waiting request.
     pub(crate) fn answer(&self, ticket: Ticket, answer: Result<Answer, Denial>) {
         if let Some(waiter) = self.tickets.lock().unwrap_or_else(PoisonError::into_inner).remove(&ticket) {
-            // Who asked may have gone; what was decided stands all the same and is in the journal.
+            // The client may have gone. The decision still applies and is in the journal.
             let _ = waiter.send(answer);
         }
     }

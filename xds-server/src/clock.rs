@@ -1,4 +1,4 @@
-//! The two clocks of the program, read here and nowhere else.
+//! The only place where the server reads the wall and monotonic clocks.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_controller::Now;
@@ -10,7 +10,7 @@ pub(crate) fn wall() -> Wall {
     Wall(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// `CLOCK_MONOTONIC`: the same for every process of this machine, so that a test can compare them.
+/// `CLOCK_MONOTONIC`, which all processes on a host share, so tests can compare their timestamps.
 pub(crate) fn mono() -> Mono {
     let now =
         nix::time::clock_gettime(nix::time::ClockId::CLOCK_MONOTONIC).unwrap_or(nix::sys::time::TimeSpec::new(0, 0));
@@ -18,7 +18,7 @@ pub(crate) fn mono() -> Mono {
     Mono(seconds * 1_000_000_000 + nanos)
 }
 
-/// Both.
+/// Reads both clocks.
 pub(crate) fn now() -> Now {
     Now { mono: mono(), wall: wall() }
 }

@@ -1,4 +1,4 @@
-//! Target lists for probers: the whole list at once, then again whenever the fleet changes.
+//! Streams target lists to probers: the full list on connect, and again whenever the fleet changes.
 
 use crate::app::App;
 use crate::clock;
@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status};
 /// Changed samples of discovered pods are sent at most this often.
 const RESAMPLE: Duration = Duration::from_millis(200);
 
-/// The service; `fleet` holds what is committed.
+/// The prober feed service. `fleet` holds the committed fleet.
 #[derive(Debug, Clone)]
 pub(crate) struct Feed {
     pub(crate) fleet: watch::Receiver<Option<Arc<Fleet>>>,
@@ -35,15 +35,15 @@ pub(crate) struct Feed {
     pub(crate) discovered: watch::Receiver<Arc<Discovered>>,
     /// Gossip addresses of servers.
     pub(crate) servers: Vec<String>,
-    /// How new probers come in.
+    /// Handles join requests from new probers.
     pub(crate) door: Door,
-    /// What probers say of themselves.
+    /// Versions and clock offsets reported by probers.
     pub(crate) greetings: Arc<Greetings>,
-    /// Whether other servers have what does not come here.
+    /// True while other servers have a newer configuration that this one cannot load.
     pub(crate) behind: watch::Receiver<bool>,
 }
 
-/// Join tokens, the keyring that they are good for, and who is to be told.
+/// Join tokens, the keyring they unlock, and the channel that notifies the controller.
 #[derive(Debug, Clone)]
 pub(crate) struct Door {
     invitations: Arc<Mutex<Invitations>>,
@@ -58,31 +58,31 @@ impl Door {
     }
 }
 
-/// Refuses a prober whose certificate is another's; where the connection comes from.
+/// Checks that the client certificate matches `vantage`, and returns the remote address.
 fn proven<T>(request: &Request<T>, vantage: &str) -> Result<Option<SocketAddr>, Status> {
     let Some(peer) = request.extensions().get::<PeerInfo>() else { return Ok(None) };
     expect(peer.identity.as_deref(), Part::Prober, Some(vantage)).map_err(Status::permission_denied)?;
     Ok(peer.address)
 }
 
-/// Why a prober is sent on.
+/// The error that redirects a prober to another server.
 fn elsewhere() -> Status {
-    Status::unavailable("another server has a newer configuration, which does not come here: ask that one")
+    Status::unavailable("this server's configuration is out of date; try another server")
 }
 
-/// A join token for `vantage`.
+/// Creates a join token for `vantage`.
 pub(crate) fn invite(open: &Mutex<Invitations>, vantage: &str, lasts: Millis) -> anyhow::Result<String> {
     let mut random = [0; TOKEN_BYTES];
-    SystemRandom::new().fill(&mut random).ok().context("the system gives no randomness")?;
+    SystemRandom::new().fill(&mut random).ok().context("cannot read the system's random source")?;
     let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
     Ok(open.invite(Name::new(vantage)?, lasts, random, clock::mono())?)
 }
 
 impl Feed {
-    /// Refuses whom the fleet does not have.
+    /// Rejects vantages that are not in the fleet.
     fn configured(&self, vantage: &str) -> Result<(), Status> {
         let Some(fleet) = self.fleet.borrow().clone() else {
-            return Err(Status::unavailable("the fleet is not loaded yet; go on with the list on disk"));
+            return Err(Status::unavailable("the fleet is not loaded yet; keep using the cached target list"));
         };
         if fleet.vantages.iter().any(|v| v.name.as_str() == vantage) {
             return Ok(());
@@ -100,7 +100,7 @@ impl ProberFeed for Feed {
         proven(&request, &request.get_ref().vantage)?;
         let WatchTargets { vantage, have_revision, only } = request.into_inner();
         self.configured(&vantage)?;
-        // An old list is better than none, and who has one keeps it while it looks for another server.
+        // A stale list is better than none. A prober that has a list keeps it while it looks for another server.
         if *self.behind.borrow() && !only && !have_revision.is_empty() {
             return Err(elsewhere());
         }
@@ -110,7 +110,7 @@ impl ProberFeed for Feed {
         let resampled = WatchStream::from_changes(discovered.clone()).throttle(RESAMPLE).map(drop);
         let lists = WatchStream::new(fleet.clone()).map(drop).merge(resampled).filter_map(move |()| {
             let fleet = fleet.borrow().clone()?;
-            // What the prober holds now, which is not what it opened the stream with: a rollback is news too.
+            // Compare with the prober's current list, not the one it connected with, so that a rollback is sent too.
             // The revision does not cover the addresses of discovered pods.
             let news = held != fleet.revision.0 || !fleet.kubernetes.pools.is_empty();
             held = fleet.revision.0.to_vec();
@@ -119,7 +119,7 @@ impl ProberFeed for Feed {
         });
         let ends = move |behind: bool| (behind && !only).then(|| Err(elsewhere()));
         let end = WatchStream::new(self.behind.clone()).filter_map(ends);
-        // The list comes first, also where the end has come already.
+        // Send the list first, even if the stream is about to end.
         Ok(Response::new(Box::pin(lists.merge(end))))
     }
 
@@ -138,17 +138,17 @@ impl ProberFeed for Feed {
             open.redeem(&asked, &keyring, clock::mono())
         };
         let (vantage, reply) = redeemed.map_err(|refusal| {
-            tracing::warn!(?from, %refusal, "nobody is let in");
+            tracing::warn!(?from, %refusal, "join request rejected");
             Status::permission_denied(refusal.to_string())
         })?;
-        tracing::info!(?from, %vantage, "a prober was handed the keyring");
+        tracing::info!(?from, %vantage, "keyring sent to a new prober");
         let told = self.door.inputs.send(Input::Joined { vantage }).await;
         told.map_err(|_| Status::unavailable("the server is shutting down"))?;
         Ok(Response::new(reply))
     }
 }
 
-/// The list as `vantage` gets it.
+/// Builds the target list for `vantage`.
 fn list(fleet: &Fleet, vantage: &str, servers: &[String], discovered: &Discovered) -> TargetList {
     let me = fleet.vantages.iter().position(|v| v.name.as_str() == vantage).map(VantageIx::from);
     let (regions, apis) = me.map_or_else(Default::default, |me| tidegate_planner::health::duties(fleet, me));
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
     use tidegate_domain::Revision;
 
-    /// A feed of the first fleet, which `behind` may send on; who changes the fleet; and the fleet.
+    /// Returns a feed controlled by `behind`, a sender for fleet changes, and the initial fleet.
     fn feed(behind: watch::Receiver<bool>) -> (Feed, watch::Sender<Option<Arc<Fleet>>>, Fleet) {
         let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
         let first = loaded.unwrap_or_else(|f| panic!("{f}")).fleet;
@@ -186,7 +186,7 @@ mod tests {
         )
     }
 
-    /// What the first vantage asks that has the list of `revision`.
+    /// A watch request from the first vantage, which holds the list of `revision`.
     fn opening(fleet: &Fleet, revision: &[u8], only: bool) -> Request<WatchTargets> {
         let vantage = fleet.vantages[0].name.to_string();
         Request::new(WatchTargets { vantage, have_revision: revision.to_vec(), only })
@@ -201,14 +201,14 @@ mod tests {
         let mut only = feed.watch(opening(&first, &held, true)).await.expect("admitted").into_inner();
         behind.send_replace(true);
         let end = several.next().await.expect("told").expect_err("no list");
-        assert!(end.code() == tonic::Code::Unavailable && end.message().contains("ask that one"), "{end}");
+        assert!(end.code() == tonic::Code::Unavailable && end.message().contains("try another server"), "{end}");
         let refused = feed.watch(opening(&first, &held, false)).await.err().expect("refused");
         assert_eq!(refused.code(), tonic::Code::Unavailable);
-        // Who has nothing is given what there is, and then sent on.
+        // A prober without a list gets the stale one and is then redirected.
         let mut new = feed.watch(opening(&first, &[], false)).await.expect("admitted").into_inner();
         assert_eq!(new.next().await.expect("told").expect("a list").revision, held);
         assert_eq!(new.next().await.expect("told").expect_err("no list").code(), tonic::Code::Unavailable);
-        // Who knows no other server is served on.
+        // A prober that knows no other server keeps being served.
         fleet_out.send_replace(Some(Arc::new(Fleet { revision: Revision([7; 32]), ..first.clone() })));
         assert_eq!(only.next().await.expect("told").expect("a list").revision, [7; 32]);
         behind.send_replace(false);
@@ -222,10 +222,10 @@ mod tests {
         let second = Fleet { revision: Revision([7; 32]), ..first.clone() };
         let mut lists = feed.watch(opening(&first, &first.revision.0, false)).await.expect("admitted").into_inner();
         fleet_out.send_replace(Some(Arc::new(second.clone())));
-        let next = lists.next().await.expect("a list").expect("no fault");
-        assert_eq!(next.revision, second.revision.0.to_vec(), "nothing was sent that it had");
+        let next = lists.next().await.expect("a list").expect("no error");
+        assert_eq!(next.revision, second.revision.0.to_vec(), "the list it already had is not resent");
         fleet_out.send_replace(Some(Arc::new(first.clone())));
-        let next = lists.next().await.expect("a list").expect("no fault");
+        let next = lists.next().await.expect("a list").expect("no error");
         assert_eq!(next.revision, first.revision.0.to_vec());
     }
 }

@@ -1,7 +1,7 @@
-//! `xds-server`: decides where traffic goes and publishes it to edges by xDS.
+//! `xds-server` decides where traffic goes and publishes the result to edges over xDS.
 //!
-//! Owns sockets, flags and wiring. Everything that decides is in the libraries: the loop here only turns what happens
-//! into inputs of `tidegate-controller` and runs its effects.
+//! This crate holds the sockets, flags and wiring. Its main loop turns events into inputs for `tidegate-controller` and
+//! runs the resulting effects.
 
 mod admission;
 mod alerting;
@@ -41,12 +41,12 @@ pub fn main() -> Result<()> {
             let until = days.map(|d| clock::wall() + Millis(u64::from(d) * 86_400_000));
             let (token, line) = tokens::new_token(&subject, role, until).map_err(anyhow::Error::msg)?;
             println!("{line}");
-            eprintln!("the token, shown once: {token}\nput the line above into the server's token file");
+            eprintln!("token (shown only once): {token}\nadd the line above to the server's token file");
             Ok(())
         }
         Some(Verb::Key) => {
             let mut key = [0_u8; 32];
-            SystemRandom::new().fill(&mut key).ok().context("the system gives no randomness")?;
+            SystemRandom::new().fill(&mut key).ok().context("cannot read the system's random source")?;
             println!("{}", tokens::hex(&key));
             Ok(())
         }

@@ -1,7 +1,7 @@
-//! Prometheus metrics. Labels come from the fleet and are bounded by it; nothing a client says becomes a label.
+//! Prometheus metrics. Label values come only from the fleet, never from clients, so cardinality is bounded.
 //!
-//! What happens in this process is counted as it happens; everything else is made anew from one picture for each scrape,
-//! so that two scrapes at once never see each other's half.
+//! Events in this process are counted as they happen. All other series are rebuilt from one snapshot per scrape, so
+//! concurrent scrapes never see partial updates.
 
 mod kubernetes;
 
@@ -16,14 +16,14 @@ use tidegate_domain::{Health, PathFrom, RegionIx, ServiceIx, Serving};
 use tidegate_store::StoreHealth;
 use tidegate_xds::server::Engine;
 
-/// More label sets than this are not exported; `tidegate_series_dropped` says how many.
+/// Maximum label sets exported. `tidegate_series_dropped` counts the excess.
 const SERIES_MAX: usize = 5_000;
 const LAST_CYCLE: &str = "last_cycle_timestamp_seconds";
-const LAST_CYCLE_HELP: &str = "Wall clock of the last cycle.";
+const LAST_CYCLE_HELP: &str = "Unix time of the last planning cycle.";
 
 const HEALTHS: [Health; 4] = [Health::Healthy, Health::Degraded, Health::Down, Health::Unknown];
 
-/// What is counted as it happens.
+/// Metrics updated as events happen.
 pub(crate) struct Metrics {
     counted: Registry,
     pub(crate) step_seconds: Histogram,
@@ -32,22 +32,22 @@ pub(crate) struct Metrics {
     pub(crate) decision_to_ack: Histogram,
     pub(crate) detection: HistogramVec,
     pub(crate) widenings_refused: IntCounter,
-    /// When the newest backup was begun that was taken whole; seconds since 1970.
+    /// Start time of the latest complete backup, in Unix seconds.
     pub(crate) last_backup: IntGauge,
 }
 
-/// What one scrape is made from.
+/// The state that one scrape is built from.
 pub(crate) struct Scene<'a> {
     /// None before the store is loaded.
     pub(crate) model: Option<&'a Model>,
     pub(crate) engine: &'a Engine,
     pub(crate) store: &'a StoreHealth,
-    /// Places without an address.
+    /// Number of locations without an address.
     pub(crate) unresolved: usize,
     pub(crate) gossip: &'a Snapshot,
-    /// Each of several servers on the store.
+    /// Servers sharing the store.
     pub(crate) servers: &'a [ServerLine],
-    /// All servers and probers that are there.
+    /// All live servers and probers.
     pub(crate) present: &'a [Present],
 }
 
@@ -55,7 +55,7 @@ fn registry() -> anyhow::Result<Registry> {
     Ok(Registry::new_custom(Some("tidegate".to_owned()), None)?)
 }
 
-/// Makes series and registers them.
+/// Creates and registers metrics.
 struct Maker<'a>(&'a Registry);
 
 impl Maker<'_> {
@@ -102,61 +102,61 @@ impl Metrics {
         Ok(Self {
             step_seconds: make.histogram(
                 "step_seconds",
-                "One pass of the loop.",
+                "Duration of one iteration of the main loop.",
                 &[0.0005, 0.001, 0.002, 0.005, 0.01, 0.05, 0.2, 1.0],
             )?,
             decision_to_ack: make.histogram(
                 "decision_to_ack_seconds",
-                "From the cycle that decides to the last acknowledgement of all edges.",
+                "Time from a decision until all edges have acknowledged it.",
                 &[0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0],
             )?,
             detection: make.histograms(
                 "detection_seconds",
-                "To the finding, from when vantages of two providers that may vote, or two edges, have agreed on it.",
+                "Time to a finding, measured from when eligible vantages in two providers, or two edges, first agreed on it.",
                 &["kind", "found", "by"],
                 &[0.25, 0.5, 0.75, 1.0, 1.5, 2.0, 3.0, 4.0, 8.0],
             )?,
-            nacks: make.counter("nacks_total", "Resources that a subscriber refused.")?,
+            nacks: make.counter("nacks_total", "Resources rejected by xDS clients.")?,
             publish_failures: make
                 .counter("publish_failures_total", "Committed plans that could not be translated or published.")?,
             widenings_refused: make.counter(
                 "policy_widenings_refused_total",
-                "Answers of policy that allowed what the configuration forbids; the configuration won.",
+                "Policy results that allowed something the configuration forbids and were overruled.",
             )?,
             last_backup: make.held(
                 "last_backup_seconds",
-                "Wall clock of the newest backup that was taken from this server whole; 0: none since its start.",
+                "Unix time of the latest complete backup taken from this server; 0 if none since startup.",
             )?,
             counted,
         })
     }
 
-    /// The text page.
+    /// Renders the metrics in Prometheus text format.
     pub(crate) fn page(&self, scene: &Scene<'_>) -> anyhow::Result<String> {
         let shown = registry()?;
         let make = Maker(&shown);
-        make.gauge("edges_connected", "Subscribers connected.", int(scene.engine.connected()))?;
-        make.gauge("places_unresolved", "Places of services without any resolved address.", int(scene.unresolved))?;
-        make.gauge("store_file_bytes", "Bytes of the store's file.", int(scene.store.file_bytes))?;
+        make.gauge("edges_connected", "Connected xDS clients.", int(scene.engine.connected()))?;
+        make.gauge("places_unresolved", "Service and region pairs without any resolved address.", int(scene.unresolved))?;
+        make.gauge("store_file_bytes", "Size of the store's file in bytes.", int(scene.store.file_bytes))?;
         make.gauge(
             "store_quota_bytes",
-            "What an etcd under it may grow to; 0: not known, or a directory.",
+            "The etcd storage quota in bytes; 0 if unknown or if the store is a directory.",
             int(scene.store.quota_bytes),
         )?;
         make.gauge(
             "store_reserve_bytes",
-            "Bytes held back, on the disk or of an etcd's quota, for safety moves of a full store.",
+            "Bytes of disk or etcd quota reserved for safety moves when the store is full.",
             int(scene.store.reserve_bytes),
         )?;
         make.gauge(
             "store_reserve_wanted_bytes",
-            "Bytes that the reserve should hold.",
+            "Target size of the store's reserve in bytes.",
             int(scene.store.reserve_wanted),
         )?;
         gossip(&make, scene.gossip)?;
         several(&make, scene.servers, scene.present)?;
         if scene.model.is_none() {
-            // A server that never gets its store loaded has to be seen as silent.
+            // Export 0 so that alerts fire for a server that never loads its store.
             make.gauge(LAST_CYCLE, LAST_CYCLE_HELP, 0)?;
         }
         if let Some(model) = scene.model {
@@ -169,7 +169,7 @@ impl Metrics {
             let behind = scene.engine.acked_by_all(model.generation).outstanding.len();
             make.gauge(
                 "edges_behind",
-                "Subscribers that have not acknowledged the committed generation.",
+                "xDS clients that have not acknowledged the committed generation.",
                 int(behind),
             )?;
         }
@@ -185,9 +185,9 @@ fn int(value: impl TryInto<i64>) -> i64 {
     value.try_into().unwrap_or(i64::MAX)
 }
 
-/// What the server's own member of the gossip counts.
+/// Exports the counters of the server's gossip member.
 fn gossip(make: &Maker<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
-    make.gauge("gossip_members", "Other members, up or suspect.", int(gossip.members.len()))?;
+    make.gauge("gossip_members", "Other gossip members that are alive or suspect.", int(gossip.members.len()))?;
     for family in gossip.counters.families() {
         let made = make.counters(family.name, family.help, family.label.as_slice())?;
         for (value, count) in &family.series {
@@ -197,77 +197,77 @@ fn gossip(make: &Maker<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What several servers see of each other; each series is there with one too, so that a rule finds it.
+/// Exports metrics about other servers. A single server exports them too, so that alert rules always find the series.
 fn several(make: &Maker<'_>, servers: &[ServerLine], present: &[Present]) -> anyhow::Result<()> {
     let unheard = servers.iter().filter(|s| s.state == "unheard").count();
     let apart = servers.iter().map(|s| s.apart_ms).max().unwrap_or(0);
-    make.gauge("servers_unheard", "Servers that are there and do not answer this one.", int(unheard))?;
-    make.gauge("versions", "Versions of the servers and probers that are there.", int(versions(present).len()))?;
+    make.gauge("servers_unheard", "Running servers that this server cannot reach.", int(unheard))?;
+    make.gauge("versions", "Distinct versions among live servers and probers.", int(versions(present).len()))?;
     make.gauge(
         "clocks_apart_milliseconds",
-        "By how much the clocks of two servers or probers differ, at the least.",
+        "Lower bound on the largest clock skew between any two servers or probers.",
         int(clocks_apart(present).ms),
     )?;
     make.gauge(
         "server_generations_apart_milliseconds",
-        "For how long another server has served another generation than this one.",
+        "How long another server has been serving a different generation from this one.",
         int(apart),
     )
 }
 
-/// Where the server stands.
+/// Exports the server's own state.
 fn picture(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     let wall = crate::clock::wall();
     let cycle_age = int(crate::clock::mono().since(model.cycled).0);
     make.gauge("generation", "Generation of the committed plan.", int(model.generation))?;
     make.gauge("term", "Term of this server.", int(model.term))?;
-    make.gauge("drives", "1 when this server decides; 0 when it follows another.", i64::from(model.drives))?;
+    make.gauge("drives", "1 if this server is the leader, 0 if it is a follower.", i64::from(model.drives))?;
     make.gauge(LAST_CYCLE, LAST_CYCLE_HELP, (wall.0 - cycle_age) / 1000)?;
-    make.gauge("store_well", "1 when the store keeps writes.", i64::from(model.store == StoreState::Well))?;
+    make.gauge("store_well", "1 if the store accepts writes.", i64::from(model.store == StoreState::Well))?;
     let away = matches!(model.store, StoreState::Unavailable { .. });
-    make.gauge("store_away", "1 while the store does not answer: nothing is decided here.", i64::from(away))?;
-    let automation = make.vec("automation_on", "1 when automation acts.", &["kind"])?;
+    make.gauge("store_away", "1 while the store is unavailable and this server cannot make decisions.", i64::from(away))?;
+    let automation = make.vec("automation_on", "1 if this kind of automation is enabled.", &["kind"])?;
     let switches = &model.intents.automation;
     automation.with_label_values(&["safety"]).set(i64::from(switches.safety.is_on(wall)));
     automation.with_label_values(&["economic"]).set(i64::from(switches.economic.is_on(wall)));
-    let alarms = make.vec("alarms", "Standing alarms by kind.", &["kind"])?;
+    let alarms = make.vec("alarms", "Active alarms by kind.", &["kind"])?;
     for alarm in &model.alarms {
         alarms.with_label_values(&[tidegate_api::words::alarm_kind(&alarm.alarm)]).inc();
     }
     Ok(())
 }
 
-/// What the controller has counted since the start.
+/// Exports the controller's counters.
 fn counts(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     let all = [
-        ("cycles_total", "Cycles run.", model.cycles),
-        ("plans_refused_total", "Plans that the independent checker refused.", model.refused),
-        ("plans_held_total", "Plans that the store did not keep.", model.held),
+        ("cycles_total", "Planning cycles run.", model.cycles),
+        ("plans_refused_total", "Plans rejected by the independent checker.", model.refused),
+        ("plans_held_total", "Plans that could not be written to the store.", model.held),
         (
             "decisions_superseded_total",
-            "Decisions followed by another before all edges had acknowledged them.",
+            "Decisions superseded before all edges had acknowledged them.",
             model.superseded,
         ),
-        ("journal_entries_dropped_total", "Events that the store could not keep.", model.journal_dropped),
+        ("journal_entries_dropped_total", "Events that could not be written to the journal.", model.journal_dropped),
     ];
     for (name, help, value) in all {
         make.counter(name, help)?.inc_by(value);
     }
     let rollouts =
-        make.counters("rollouts_total", "Configurations that were sent, by what came of them.", &["outcome"])?;
+        make.counters("rollouts_total", "Configuration rollouts by outcome.", &["outcome"])?;
     for (outcome, count) in [("taken", model.rollouts.0), ("rolled_back", model.rollouts.1)] {
         rollouts.with_label_values(&[outcome]).inc_by(count);
     }
-    let unused = make.counters("reports_unused_total", "Vantage reports of no use.", &["reason"])?;
+    let unused = make.counters("reports_unused_total", "Vantage reports discarded, by reason.", &["reason"])?;
     for (reason, count) in &model.unused {
         unused.with_label_values(&[format!("{reason:?}").as_str()]).inc_by(*count);
     }
     Ok(())
 }
 
-/// When what people have set ends by itself.
+/// Exports the expiry times of operator overrides.
 fn overrides(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
-    let help = "Wall clock at which the first override of this kind ends by itself; 0: none does.";
+    let help = "Unix time at which the next override of this kind expires; 0 if none will.";
     let ends = make.vec("override_ends_timestamp_seconds", help, &["kind"])?;
     for (kind, end) in model.override_ends(crate::clock::wall()) {
         ends.with_label_values(&[kind]).set(end.map_or(0, |e| e.0 / 1000));
@@ -275,7 +275,7 @@ fn overrides(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What vantages and edges report, and what follows for places.
+/// Exports reports from vantages and edges, and the resulting verdicts.
 fn senses(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     let (fleet, now) = (&model.fleet, crate::clock::mono());
     let age_help = "Age of the newest report per vantage; -1 for none.";
@@ -294,8 +294,8 @@ fn senses(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
         provider_down.with_label_values(&[provider.name.as_str()]).set(i64::from(*health == Health::Down));
     }
     endpoints(make, model)?;
-    let failing = make.vec("path_failing", "1 while the region is not reached from there.", &["from", "region"])?;
-    // From every group at least, so that a rule finds its series also while all is well.
+    let failing = make.vec("path_failing", "1 while the region is unreachable from this client group or provider.", &["from", "region"])?;
+    // Export a series for every group, so that alert rules find it while everything is healthy.
     for (group, region) in fleet.groups.iter().flat_map(|g| fleet.regions.iter().map(move |r| (g, r))) {
         failing.with_label_values(&[group.name.as_str(), region.name.to_string().as_str()]).set(0);
     }
@@ -306,18 +306,18 @@ fn senses(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
         };
         failing.with_label_values(&[from.as_str(), fleet.regions[path.to.at()].name.to_string().as_str()]).set(1);
     }
-    let troubled = make.vec("provider_api_trouble", "1 while the provider's own API is in trouble.", &["provider"])?;
+    let troubled = make.vec("provider_api_trouble", "1 while the provider's API is impaired.", &["provider"])?;
     for (i, provider) in fleet.providers.iter().enumerate() {
         let trouble = model.state.apis.iter().any(|a| a.provider.at() == i);
         troubled.with_label_values(&[provider.name.as_str()]).set(i64::from(trouble));
     }
     let cut = model.state.partition.as_ref().map_or(0, |p| p.lost.len());
-    make.gauge("gossip_cut_members", "Probers lost to the gossip while their places are seen well.", int(cut))?;
-    let lost = "Probers that were members of the gossip and are lost to it.";
+    make.gauge("gossip_cut_members", "Probers unreachable by gossip although their regions are healthy.", int(cut))?;
+    let lost = "Probers that were gossip members and are now unreachable.";
     make.gauge("gossip_members_lost", lost, int(model.lost_members.len()))?;
-    let open_help = "Requests and streams that edges report as unfinished.";
+    let open_help = "Requests and streams in progress, as reported by edges.";
     let open_there = make.vec("region_requests_in_progress", open_help, &["region"])?;
-    let rate_help = "New requests per second that edges report, in thousandths.";
+    let rate_help = "Request rate reported by edges, in thousandths of a request per second.";
     let issued = make.vec("region_issued_rps_milli", rate_help, &["region"])?;
     for (region, (rate, open)) in model.loads.by_region(now).iter().take(SERIES_MAX) {
         open_there.with_label_values(&[region.as_str()]).set(int(*open));
@@ -326,10 +326,10 @@ fn senses(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How many endpoints of each place are well, gray, down or unknown.
+/// Exports endpoint counts by service, region and health.
 fn endpoints(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     let fleet = &model.fleet;
-    let help = "Endpoints of a service in a region whose verdict is this one.";
+    let help = "Endpoints of a service in a region, by health verdict.";
     let endpoints = make.vec("endpoints", help, &["service", "region", "health"])?;
     let mut counts: BTreeMap<(ServiceIx, RegionIx), [i64; 4]> = BTreeMap::new();
     let pools = fleet.kubernetes.pools.iter().zip(&model.state.pools);
@@ -338,7 +338,7 @@ fn endpoints(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     for (_, (endpoint, verdict)) in
         fleet.endpoints.iter().zip(&model.state.endpoints).enumerate().filter(|(i, _)| !idle.contains(i))
     {
-        // Those without any are there too, so that a rule finds its series while all is well.
+        // Export zero counts too, so that alert rules find the series while everything is healthy.
         let place = counts.entry((endpoint.service, endpoint.region)).or_default();
         place[HEALTHS.iter().position(|h| *h == verdict.health).unwrap_or(0)] += 1;
     }
@@ -351,7 +351,7 @@ fn endpoints(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What every client group is told.
+/// Exports the traffic split of every client group.
 fn splits(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     let fleet = &model.fleet;
     let shares = make.vec(

@@ -1,4 +1,4 @@
-//! The loop: inputs in, one step, effects out. And what stands around it: listeners, start, end.
+//! The main loop, which feeds inputs to the controller and runs its effects, plus startup, listeners and shutdown.
 
 use crate::admission::Groups;
 use crate::app::App;
@@ -28,30 +28,30 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// Inputs that may wait; whoever brings more waits too.
+/// Capacity of the input queue. Senders wait when it is full.
 const INPUTS: usize = 1_024;
-/// Events of subscribers that may wait.
+/// Capacity of the xDS client event queue.
 const SUBSCRIBER_EVENTS: usize = 65_536;
-/// Load reports that may wait; more are lost, and the next come within a second.
+/// Capacity of the load report queue. Excess reports are dropped; the next arrive within a second.
 const LOADS: usize = 32_768;
-/// Inputs taken before one step.
+/// Maximum inputs handled before one step.
 const BATCH: usize = 256;
-/// While edges have not all acknowledged, it is looked at so often.
+/// Polling interval while some edges have not acknowledged.
 const UNACKED: Duration = Duration::from_millis(50);
-/// After discovered addresses were published, the next change waits at least this long, and gathers others.
+/// Minimum interval between publications of discovered addresses, which batches changes.
 const REDISCOVER: Duration = Duration::from_millis(20);
-/// Host names are looked up so often.
+/// Interval between host name lookups.
 const RESOLVE: Duration = Duration::from_secs(5);
 
 /// Runs until SIGTERM or SIGINT.
 pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let identity = start::identity(&flags)?;
-    let config_dir = flags.config.clone().context("--config DIR is missing: the configuration of the fleet")?;
+    let config_dir = flags.config.clone().context("--config DIR is required: the fleet's configuration directory")?;
     let tokens = start::tokens(
-        flags.tokens.as_deref().context("--tokens FILE is missing: `xds-server token` writes its lines")?,
+        flags.tokens.as_deref().context("--tokens FILE is required; generate its lines with `xds-server token`")?,
     )?;
     let keys = KeyFile::open(
-        flags.keyring.as_deref().context("--keyring FILE is missing: `xds-server key` writes its lines")?,
+        flags.keyring.as_deref().context("--keyring FILE is required; generate its lines with `xds-server key`")?,
     )?;
     let (front, ending) = (http::Front::default(), CancellationToken::new());
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
@@ -99,10 +99,10 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     the_loop.take([Input::Loaded(Box::new(loaded))].into_iter().chain(books).chain(pools).collect()).await;
     let ended = tokio::select! {
         ended = the_loop.run(input_in, load_in) => ended,
-        Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a part of the server ended")),
+        Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a server task exited unexpectedly")),
         () = tidegate_process::shutdown_signal()? => Ok(()),
     };
-    tracing::info!("ending: edges are sent away, spread over {} ms", app.flags.shutdown_spread_ms);
+    tracing::info!("shutting down: disconnecting edges over {} ms", app.flags.shutdown_spread_ms);
     peers::resign(Arc::clone(&app)).await;
     let spread = Duration::from_millis(app.flags.shutdown_spread_ms);
     app.engine.shutdown(spread);
@@ -115,7 +115,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     ended
 }
 
-/// Starts what acts on the newest picture: alerts, failovers of databases, and feeds. Gives the books of before.
+/// Starts the tasks that act on the latest snapshot: alerts, database failover and feeds. Returns the saved cost state.
 fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
     let [paged, driven, priced] = [app, app, app].map(Arc::clone);
     tasks.spawn(Arc::clone(&app.paging).run(move || Some((paged.model.load_full()?, paged.databases.outages()))));
@@ -132,7 +132,7 @@ fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Inp
     Ok(books)
 }
 
-/// Waits until no edge is connected any more, but not longer than `limit`.
+/// Waits up to `limit` for all edges to disconnect.
 async fn have_gone(engine: &Engine, limit: Duration) {
     let gone = async {
         while engine.connected() > 0 {
@@ -140,7 +140,7 @@ async fn have_gone(engine: &Engine, limit: Duration) {
         }
     };
     if tokio::time::timeout(limit, gone).await.is_err() {
-        tracing::warn!(left = engine.connected(), "some edges did not go");
+        tracing::warn!(left = engine.connected(), "some edges did not disconnect");
     }
 }
 
@@ -180,7 +180,7 @@ async fn grpc(
         .context("the gRPC server ended")
 }
 
-/// What is published now, to publish it again when addresses change.
+/// The current publication, kept for republishing when addresses change.
 struct Standing {
     fleet: Arc<Fleet>,
     plan: Arc<Plan>,
@@ -193,25 +193,25 @@ struct Loop {
     controller: Controller,
     groups: Arc<Groups>,
     fleet_out: watch::Sender<Option<Arc<Fleet>>>,
-    /// Addresses of the host names that are published; of some there may be none.
+    /// Addresses of the published host names. Some names may have none.
     resolved: Resolved,
     publisher: Publisher,
     standing: Option<Standing>,
-    /// What one edge tries, and when it is looked at again.
+    /// The running canary and the time of its next check.
     trial: Option<(Trial, Instant)>,
     /// The generation and variant of the last publication.
     logged: Option<(u64, String)>,
-    /// Why it could not be sent there.
+    /// Error from sending the canary configuration to its edge.
     untold: Option<String>,
-    /// Not all edges hold the last decision, as far as the last picture knew.
+    /// Whether some edge had not acknowledged the last decision in the latest snapshot.
     unacked: bool,
     resolve_at: Instant,
-    /// Changed addresses of pods are not published before this.
+    /// Earliest time to publish changed pod addresses.
     rediscover_at: Instant,
-    /// What the store is busy with; each comes back as an input.
+    /// Store operations in flight. Each returns an input.
     writes: JoinSet<Input>,
     lookups: JoinSet<()>,
-    /// Addresses on their way to the store.
+    /// Writes of resolved addresses in flight.
     keeps: JoinSet<()>,
 }
 
@@ -252,7 +252,7 @@ impl Loop {
                     batch.append(&mut reports);
                 }
                 Some(done) = self.writes.join_next() => {
-                    // A write's thread that panicked gave no answer: it is not known whether it was kept.
+                    // If a write task panicked, the outcome of the write is unknown.
                     batch.push(done?);
                 }
                 Some(_) = self.keeps.join_next() => {}
@@ -261,7 +261,7 @@ impl Loop {
             }
             self.take(std::mem::take(&mut batch)).await;
             if self.app.stopped.load(Ordering::Relaxed) {
-                bail!("this server has lost its store to another and ends; edges keep what they have");
+                bail!("another server has taken over the store; exiting, and edges keep their current configuration");
             }
         }
     }
@@ -281,17 +281,17 @@ impl Loop {
     async fn take(&mut self, batch: Vec<Input>) {
         let started = Instant::now();
         let mut effects = Vec::new();
-        // Also without an event: the last edge that was behind may have gone, or there may be none.
+        // Check even without an event: the last lagging edge may have disconnected, or there may be no edges.
         let progress = if self.unacked { senses::progress(&self.app) } else { None };
         let batch = batch.into_iter().chain(progress).chain(self.tried());
         for input in batch {
             effects.extend(self.controller.handle(input, clock::now()));
         }
         effects.extend(self.controller.step(clock::now()));
-        // Who asked may read at once what came of it: answers go out when the picture shows it.
+        // Send responses only after the snapshot is updated, so that clients can read their own writes.
         let (answers, effects): (Vec<_>, Vec<_>) =
             effects.into_iter().partition(|e| matches!(e, Effect::Answer { .. }));
-        // Before the effects: the first publication holds the routes of databases too.
+        // Do this before the effects, so that the first publication includes database routes.
         let model = self.controller.model();
         let rerouted = model.as_ref().is_some_and(|m| self.publisher.route(self.app.databases.routes.offer(m)));
         let publishes = effects.iter().any(|e| matches!(e, Effect::Publish { .. }));
@@ -321,7 +321,7 @@ impl Loop {
         self.app.metrics.step_seconds.observe(started.elapsed().as_secs_f64());
     }
 
-    /// Hands the publisher the addresses of discovered pods, where they may have changed. Returns whether they have.
+    /// Passes discovered pod addresses to the publisher if they may have changed. Returns whether they did.
     fn rediscover(&mut self, model: &Model, publishes: bool) -> bool {
         // A cycle may have found a pool idle.
         let cycled = self.app.model.load().as_ref().is_none_or(|last| last.cycles != model.cycles);
@@ -355,12 +355,12 @@ impl Loop {
                 self.trial = None;
                 if anew {
                     self.take_names();
-                    // What is not known yet follows as soon as it is found.
+                    // Unresolved names are published as soon as they resolve.
                     self.resolve_at = Instant::now();
                 }
                 self.put_out();
             }
-            // What was published since has ended it.
+            // A later publication already ended the canary.
             Effect::Try(None) if self.trial.is_none() => {}
             Effect::Try(trial) => {
                 self.trial = trial.map(|trial| (trial, Instant::now()));
@@ -387,7 +387,7 @@ impl Loop {
                 self.writes.spawn_blocking(move || Input::Beaten { number, answer: persist::beat(&*store, &row) });
             }
             Effect::Follow => {
-                tracing::warn!("another server drives; this one follows");
+                tracing::warn!("another server is the leader; now following");
                 self.app.peers.read_anew();
             }
             Effect::Tell(told) => self.app.events.tell(told, self.controller.drives()),
@@ -417,10 +417,10 @@ impl Loop {
         match self.publisher.publish(&self.app.engine, (fleet, plan, *generation), alone, &self.resolved) {
             Err(error) => {
                 self.app.metrics.publish_failures.inc();
-                tracing::error!(decision, generation, "not published, what stood before stays: {error:#}");
+                tracing::error!(decision, generation, "publishing failed, the previous configuration stays active: {error:#}");
             }
             Ok(untold) => {
-                // Pods come and go all the time; that alone is not worth a line.
+                // Pod churn alone is too frequent to log.
                 if self.logged.replace((*generation, variant.clone())).as_ref() != Some(&(*generation, variant.clone()))
                     || fleet.kubernetes.pools.is_empty()
                 {
@@ -432,7 +432,7 @@ impl Loop {
         }
     }
 
-    /// How the edge does that tries a configuration, where that may have changed.
+    /// Reports the canary edge's status when a check is due.
     fn tried(&mut self) -> Option<Input> {
         let (trial, again) = self.trial.as_mut().filter(|(_, again)| *again <= Instant::now())?;
         *again = Instant::now() + UNACKED;
@@ -440,12 +440,12 @@ impl Loop {
         Some(Input::Trial { id: trial.id, seen: untold.or_else(|| self.app.peers.tried(trial))? })
     }
 
-    /// Starts looking all host names up, beside the loop: decisions never wait for a resolver.
+    /// Resolves all host names in the background, so that decisions never wait for a resolver.
     fn look_up_again(&mut self) {
         self.resolve_at = Instant::now() + RESOLVE;
         let (Some(standing), names) = (&self.standing, Arc::clone(&self.app.names)) else { return };
         if !self.controller.drives() {
-            // All servers hand out what one of them has found: the same resources, to the byte.
+            // Followers use the leader's results, so that all servers serve byte-identical resources.
             self.lookups.spawn_blocking(move || names.read());
             return;
         }
@@ -456,7 +456,7 @@ impl Loop {
         }
     }
 
-    /// Publishes again where an address is another one by now. Whoever drives keeps what is known, until the store has it.
+    /// Republishes if an address changed. The leader also saves the addresses, retrying until the store has them.
     fn looked_up(&mut self) {
         if self.take_names() {
             self.put_out();
@@ -467,9 +467,9 @@ impl Loop {
         }
     }
 
-    /// Takes what is known of the host names in what is published. True: it is something else than before.
+    /// Updates the addresses of the published host names. Returns whether any changed.
     fn take_names(&mut self) -> bool {
-        // The last addresses stay, also where they were forgotten.
+        // Keep the last known addresses even if the resolver cache dropped them.
         let mut all = self.resolved.clone();
         all.extend(self.app.names.known());
         let trial = self.trial.iter().map(|(trial, _)| &trial.fleet);

@@ -1,4 +1,4 @@
-//! What comes in from outside: gossip, and what subscribers say.
+//! Turns gossip, load reports and xDS client events into controller inputs.
 
 use crate::app::App;
 use crate::cluster::Peers;
@@ -16,7 +16,7 @@ use tidegate_xds::server::lrs::{ClusterLoad, LoadObserver, LocalityLoad, MetricL
 use tidegate_xds::server::{Event, NodeInfo};
 use tokio::sync::{mpsc, watch};
 
-/// Joins the gossip as a member that does not probe. Gives the number of this start too.
+/// Joins the gossip as a non-probing member. Also returns this process's incarnation number.
 pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketAddr>) -> Result<(u64, Running)> {
     let (name, bind, advertise) = (Name::new(&app.flags.name)?, app.flags.gossip, app.flags.advertise);
     let (store, of) = (Arc::clone(&app.store), app.flags.name.clone());
@@ -24,14 +24,14 @@ pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketA
     let number =
         move || persist::number_start(&*store, &of, |last| tidegate_detector::gossip::next_start(last, wall_ms));
     let incarnation = tokio::task::spawn_blocking(number).await?.unwrap_or_else(|error| {
-        tracing::warn!("this start is numbered by the clock alone, which must not have been set back: {error}");
+        tracing::warn!("cannot store the incarnation number; using the wall clock, which must not have moved backwards: {error}");
         wall_ms
     });
     let start = Start { name, incarnation, bind, advertise, seeds, keys, role: Role::Observer };
     Ok((incarnation, shell::start(start, Clock::start()).await?))
 }
 
-/// Hands reports to the loop, members to readers.
+/// Forwards reports to the main loop and publishes the member list.
 pub(crate) async fn listen(
     app: Arc<App>,
     mut outputs: mpsc::Receiver<GossipOutput>,
@@ -46,8 +46,8 @@ pub(crate) async fn listen(
                         return;
                     }
                 }
-                Some(GossipOutput::MemberUp(name)) => tracing::info!(member = %name, "member heard"),
-                Some(GossipOutput::MemberDown(name)) => tracing::warn!(member = %name, "no path to member"),
+                Some(GossipOutput::MemberUp(name)) => tracing::info!(member = %name, "member reachable"),
+                Some(GossipOutput::MemberDown(name)) => tracing::warn!(member = %name, "member unreachable"),
                 None => return,
             },
             changed = snapshot.changed() => {
@@ -57,7 +57,7 @@ pub(crate) async fn listen(
                 let now = snapshot.borrow_and_update().clone();
                 let members: Vec<String> = now.members.iter().map(|m| m.name.to_string()).collect();
                 app.gossip.store(Arc::new(now));
-                // what is counted changes all the time, who is there does not
+                // The counters change constantly, so send an input only when membership changes.
                 let news = told.as_ref() != Some(&members);
                 told = Some(members.clone());
                 if news && app.inputs.send(Input::Members(members)).await.is_err() {
@@ -91,7 +91,8 @@ fn taken(report: tidegate_detector::gossip::ReportIn) -> ReportIn {
     }
 }
 
-/// Hands load reports to the loop, and to the other servers. One that finds the line full is lost: the next comes in a second.
+/// Forwards load reports to the main loop and to other servers. Reports are dropped when the queue is full; the next
+/// arrives in a second.
 #[derive(Debug)]
 pub(crate) struct LoadPort(pub(crate) mpsc::Sender<Input>, pub(crate) Arc<ArcSwap<Addresses>>, pub(crate) Arc<Peers>);
 
@@ -99,19 +100,19 @@ impl LoadPort {
     fn send(&self, load: LoadIn) {
         self.2.heard(&load);
         if self.0.try_send(Input::Load(load)).is_err() {
-            tracing::debug!("a load report found the line full");
+            tracing::debug!("load report dropped: queue full");
         }
     }
 }
 
-/// Good answers, and what they took together.
+/// Number of successful responses and their total duration.
 fn times(of: &[MetricLoad]) -> (u64, Millis) {
     let took = of.iter().find(|m| m.name == RESPONSE_MS);
-    // a sum that is too large is the largest
+    // The cast saturates.
     took.map_or((0, Millis(0)), |m| (m.finished, Millis(m.total as u64)))
 }
 
-/// What a cluster's rows say of endpoints that are known.
+/// Extracts a cluster's load for known endpoints.
 fn endpoints<'a>(addresses: &'a Addresses, of: &'a ClusterLoad) -> impl Iterator<Item = EndpointLoad> + 'a {
     of.localities.iter().flat_map(|l| &l.endpoints).filter_map(|e| {
         let (timed, took) = times(&e.metrics);
@@ -130,7 +131,7 @@ impl LoadObserver for LoadPort {
         self.send(LoadIn::Opened { edge: node.id.clone(), stream });
     }
 
-    /// Clusters and localities are called as our classes and regions are (`translate::names`).
+    /// Envoy clusters and localities are named after classes and regions (`translate::names`).
     fn reported(&self, node: &Arc<NodeInfo>, stream: u64, clusters: Vec<ClusterLoad>) {
         let addresses = self.1.load();
         let rows = clusters.iter().flat_map(|of| endpoints(&addresses, of)).collect();
@@ -150,7 +151,7 @@ impl LoadObserver for LoadPort {
     }
 }
 
-/// Turns acknowledgements into progress, once per burst, and refusals into inputs.
+/// Turns ACKs into one progress input per burst, and NACKs into inputs.
 pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>) {
     let mut burst = Vec::with_capacity(256);
     loop {
@@ -162,7 +163,7 @@ pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>
             match event {
                 Event::Acked(_) => {}
                 Event::Nacked(nack) => {
-                    // Who tries a configuration is there to refuse it: nobody need be woken.
+                    // A NACK from the canary edge is expected, so it must not trigger an alert.
                     let tries = app.model.load().as_ref().is_some_and(|m| m.tries(&nack.answer.node.id));
                     app.metrics.nacks.inc_by(u64::from(!tries));
                     let input = Input::Nacked {
@@ -178,7 +179,7 @@ pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>
                 Event::Connected(node, _) => {
                     tracing::info!(node = node.id, group = node.region, agent = node.user_agent, "edge connected")
                 }
-                Event::Gone(node, _) => tracing::info!(node = node.id, "edge gone"),
+                Event::Gone(node, _) => tracing::info!(node = node.id, "edge disconnected"),
             }
         }
         let Some(progress) = progress(&app) else { continue };
@@ -188,7 +189,7 @@ pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>
     }
 }
 
-/// How far the published generation has come, at the edges of all servers; none before the first.
+/// Acknowledgement progress of the published generation across all servers' edges; `None` before the first publication.
 pub(crate) fn progress(app: &App) -> Option<Input> {
     let generation = app.engine.tag()?;
     let progress = app.peers.progress(generation);
@@ -201,7 +202,7 @@ mod tests {
     use super::*;
     use tidegate_xds::server::lrs::MetricLoad;
 
-    /// By the name that edges of every version give it.
+    /// Edges of every version use this metric name.
     #[test]
     fn the_time_of_good_answers_is_found_by_its_name() {
         let metric = |name: &str, total| MetricLoad { name: name.to_owned(), finished: 2, total };

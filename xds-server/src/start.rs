@@ -1,4 +1,4 @@
-//! Opens the store, and makes candidates of configurations. What stands behind the keys is the controller's.
+//! Startup: opens the store and turns configurations into candidates for the controller.
 
 use crate::backup::layout::{self, Brought};
 use crate::clock;
@@ -17,7 +17,7 @@ use tidegate_identity::{Identity, Part};
 use tidegate_store::record::BackupHead;
 use tidegate_store::{Embedded, Options, Store};
 
-/// This server's certificates; none: it speaks plain text, and may.
+/// Loads this server's certificates. Returns `None` if plaintext is configured and allowed.
 pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
     tidegate_identity::refuse_plain_text(&flags.exposed(), flags.insecure_plaintext)?;
     flags.paging.check(flags.insecure_plaintext)?;
@@ -29,7 +29,7 @@ pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
 
 /// Opens the store that the flags name.
 pub(crate) async fn store(flags: &Serve) -> Result<Arc<dyn Store>> {
-    let place = flags.store.clone().context("--store is missing: where decisions are recorded")?;
+    let place = flags.store.clone().context("--store is required: the directory or etcd where decisions are recorded")?;
     if let Some(remote) = place.to_str().filter(|p| p.starts_with("etcd://")) {
         return on_etcd(remote, flags).await;
     }
@@ -60,7 +60,7 @@ pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
     Ok(Arc::new(store))
 }
 
-/// Brings the store to this build's layout, after a backup; not while a server lives that could not read it then.
+/// Backs up the store and migrates it to this build's layout, unless a live server could not read the result.
 pub(crate) async fn bring_up(flags: &Serve, store: &Arc<dyn Store>) -> Result<()> {
     let behind = crate::cluster::behind(store).await?;
     let beside = flags.store.as_ref().filter(|_| !store.is_shared()).map(|dir| {
@@ -71,26 +71,26 @@ pub(crate) async fn bring_up(flags: &Serve, store: &Arc<dyn Store>) -> Result<()
     let (store, head) =
         (Arc::clone(store), BackupHead { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() });
     let brought = tokio::task::spawn_blocking(move || layout::bring_up(&*store, folder.as_deref(), &head)).await?;
-    match brought.context("the store cannot be brought to this version's layout")? {
+    match brought.context("cannot migrate the store to this version's layout")? {
         Brought::Stands => {}
         Brought::Up(from, backup) => {
-            tracing::info!(from, backup = %backup.display(), "the store has this version's layout; a backup of before was made");
+            tracing::info!(from, backup = %backup.display(), "store backed up and migrated to this version's layout");
         }
         Brought::Left(layout) if behind.is_empty() => {
             tracing::warn!(
                 layout,
-                "the store keeps its older layout: name a folder for the backup with --store-backups"
+                "store not migrated: set --store-backups to a directory for the backup"
             );
         }
         Brought::Left(layout) => {
             let behind = behind.join(" and ");
-            tracing::warn!(layout, behind, "the store keeps its older layout until the last server is renewed");
+            tracing::warn!(layout, behind, "the store keeps its older layout until the last server is upgraded");
         }
     }
     Ok(())
 }
 
-/// Fills the empty store that the flags name.
+/// Restores a backup into the empty store named by the flags.
 pub(crate) async fn restore(flags: Serve, backup: PathBuf) -> Result<()> {
     let store = store(&flags).await?;
     let work = move || {
@@ -102,14 +102,14 @@ pub(crate) async fn restore(flags: Serve, backup: PathBuf) -> Result<()> {
     Ok(())
 }
 
-/// Reads a token file whose mode lets nobody else in.
+/// Reads the token file, which must not be accessible to other users.
 pub(crate) fn tokens(path: &Path) -> Result<Tokens> {
     let text = tidegate_process::secret::read(path).context("the token file cannot be used")?;
     Tokens::parse(&text).map_err(|fault| anyhow::anyhow!("token file {}: {fault}", path.display()))
 }
 
-/// A candidate from documents that passed every check; policy must compile and answer every question of this fleet. What
-/// it answers is logged, and where it would have widened what the configuration permits, counted.
+/// Builds a candidate from validated documents. The policy must compile and evaluate for every query of this fleet.
+/// Results are logged, and those that would widen the configuration's permissions are counted.
 pub(crate) fn candidate(loaded: Loaded, widenings_refused: &IntCounter) -> Result<Candidate, Vec<String>> {
     let bundle = Bundle::compile(loaded.policy).map_err(|e| vec![e.to_string()])?;
     let outcome = answers(&bundle, &loaded.fleet)?;
@@ -125,7 +125,7 @@ pub(crate) fn candidate(loaded: Loaded, widenings_refused: &IntCounter) -> Resul
     Ok(Candidate { fleet: Arc::new(loaded.fleet), bundle: Arc::new(bundle), sources: loaded.sources })
 }
 
-/// What policy answers to every question of this fleet, or all that it fails to answer.
+/// Evaluates the policy for every query of this fleet, or returns all evaluation errors.
 fn answers(bundle: &Bundle, fleet: &Fleet) -> Result<MaskOutcome, Vec<String>> {
     let outcome = bundle.mask(fleet, None);
     if outcome.faults.is_empty() {
@@ -135,8 +135,8 @@ fn answers(bundle: &Bundle, fleet: &Fleet) -> Result<MaskOutcome, Vec<String>> {
     Err(faults.map(|f| format!("{} to {} ({} move): {}", f.class, f.place, f.kind.word(), f.what)).collect())
 }
 
-/// What runs at the start: the configuration that was committed last, or on an empty store the directory's. A reload is
-/// the one door for a change, with its guards; a start must not be a way around them.
+/// Selects the startup configuration: the last committed one, or the directory's if the store is empty. Changes must go
+/// through a reload and its safety checks, so a restart cannot bypass them.
 pub(crate) fn first(
     dir: &Path,
     committed: Option<Vec<(String, Vec<u8>)>>,
@@ -164,31 +164,31 @@ pub(crate) fn first(
         };
     if let Some(differs) = differs(dir, fresh, (stood.fleet.revision, stood.bundle.hash())) {
         tracing::error!(
-            "{differs}; the one that stood goes on until `tidegate config reload --reason ...` takes another"
+            "{differs}; the committed configuration stays active until you run `tidegate config reload --reason ...`"
         );
     }
     Ok(stood)
 }
 
-/// What `dir` holds, in place of a committed configuration that this version refuses: only if its revision is `named`. No guard of a
-/// reload looks at it, and an old directory may permit more than what stood.
+/// Falls back to `dir` when this version rejects the committed configuration, but only if its revision is `named`. This
+/// skips the reload safety checks, and an old directory may permit more than the committed configuration did.
 fn instead(dir: &Path, held: Result<Candidate>, named: Option<&str>, why: &anyhow::Error) -> Result<Candidate> {
     let why = format!("this version cannot use the committed configuration: {why:#}");
-    let mend = "start the version before again, and send by it a configuration that both can use";
+    let mend = "start the previous version and apply a configuration that both versions accept";
     let dir = dir.display();
     let held = held.with_context(|| format!("{why}\n{mend}; the one in {dir} cannot be used either"))?;
     let revision = held.fleet.revision;
     if named != Some(revision.to_string().as_str()) {
         bail!(
-            "{why}\n{mend}; or take the one in {dir} without the guards of a reload: look at it, and say --take-revision {revision}"
+            "{why}\n{mend}; or review the one in {dir} and pass --take-revision {revision} to use it without the reload safety checks"
         );
     }
-    tracing::error!("{why}; the one in {dir} is taken, as --take-revision says");
+    tracing::error!("{why}; using the one in {dir} because of --take-revision");
     Ok(held)
 }
 
-/// How the configuration that `dir` holds differs from what runs: a revision, and the hash of a policy. None: it says the
-/// same, whichever way that came which runs.
+/// Describes how the configuration in `dir` differs from the active revision and policy hash. Returns `None` if they
+/// match, however the active one was applied.
 pub(crate) fn differs(dir: &Path, held: Result<Loaded, impl Display>, runs: (Revision, [u8; 32])) -> Option<String> {
     let dir = dir.display();
     let other = held.map_err(|faults| faults.to_string().trim_end().replace('\n', ", ")).and_then(|held| {
@@ -202,7 +202,7 @@ pub(crate) fn differs(dir: &Path, held: Result<Loaded, impl Display>, runs: (Rev
     match other {
         Ok(other) => other.map(|revision| {
             let what = if revision == runs.0 { "policy" } else { "configuration" };
-            format!("the {what} in {dir} (revision {revision}) is not what runs")
+            format!("the {what} in {dir} (revision {revision}) is not the active one")
         }),
         Err(why) => Some(format!("the configuration in {dir} cannot be used: {why}")),
     }
@@ -241,8 +241,8 @@ mod tests {
         let held = first(dir.path(), None, None, &refused)?.fleet.revision.to_string();
         let of_another_version = "apiVersion: tidegate/v1\nkind: NotKnownHere";
         for named in [None, Some("000000000000")] {
-            let why = start(of_another_version, named).expect_err("it is not taken by itself");
-            for word in ["NotKnownHere", "start the version before again", &format!("--take-revision {held}")] {
+            let why = start(of_another_version, named).expect_err("the directory is not used automatically");
+            for word in ["NotKnownHere", "start the previous version", &format!("--take-revision {held}")] {
                 assert!(why.contains(word), "{word}: {why}");
             }
         }

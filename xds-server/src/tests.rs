@@ -1,4 +1,4 @@
-//! The server without its sockets: the loop, a store on disk and the API's handlers, for tests of what these say together.
+//! Tests of the controller, an on-disk store and the API handlers together, without sockets.
 
 mod acts;
 mod store;
@@ -36,7 +36,7 @@ const OPEN_POLICY: &str =
 struct Stand {
     _dir: TempDir,
     app: Arc<App>,
-    /// What the handlers ask of the loop.
+    /// Inputs sent by the handlers.
     asked: mpsc::Receiver<Input>,
     token: String,
     controller: Controller,
@@ -66,7 +66,7 @@ impl Stand {
         Self::with_tokens("")
     }
 
-    /// Anna's token, and those of these lines.
+    /// Creates a server that accepts Anna's token and those in `more`.
     fn with_tokens(more: &str) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let (token, line) = new_token("anna", Role::Operator, None).map_err(anyhow::Error::msg)?;
@@ -79,7 +79,7 @@ impl Stand {
         Ok(stand)
     }
 
-    /// What the loop does, on this thread.
+    /// Runs the main loop's work on this thread.
     fn take(&mut self, input: Input) -> Result<()> {
         let mut inputs = vec![input];
         while let Some(input) = inputs.pop() {
@@ -97,7 +97,7 @@ impl Stand {
                         self.app.answer(ticket, answer);
                     }
                     Effect::Lead { .. } | Effect::Beat { .. } | Effect::Follow => {
-                        anyhow::bail!("it has its store alone")
+                        anyhow::bail!("a single server holds no elections")
                     }
                     Effect::ReadHead { .. }
                     | Effect::Publish { .. }
@@ -124,7 +124,7 @@ impl Stand {
         self.take(Input::Refused { by: "anna".to_owned(), reason: "a test".to_owned(), asked, why: "no".to_owned() })
     }
 
-    /// A server that has just been started on the same store: it remembers no event.
+    /// A server newly started on the same store, with no events in memory.
     fn restarted(&self) -> Result<Self> {
         let (token, line) = new_token("anna", Role::Operator, None).map_err(anyhow::Error::msg)?;
         let (app, asked) = app(Arc::clone(&self.app.store), &line)?;
@@ -161,10 +161,10 @@ impl Stand {
     }
 }
 
-/// Puts decisions up to `newest` on record, each like the first.
+/// Journals copies of the first decision with IDs up to `newest`.
 fn more_decisions(stand: &Stand, newest: u64) -> Result<()> {
     let store = &*stand.app.store;
-    let mut model = (*stand.app.model.load_full().context("a picture")?).clone();
+    let mut model = (*stand.app.model.load_full().context("a snapshot")?).clone();
     let first = history::decision(store, 1)?.context("the first decision")?;
     let mut end = history::end(store)?;
     for id in 2..=newest {
@@ -209,11 +209,11 @@ async fn the_audit_comes_in_pages_that_check_the_whole_chain() -> Result<()> {
     assert_eq!((checked, faults), (stand.end()?, vec![]));
     let whole: Audit = stand.get("/v1/audit").await?;
     assert_eq!((whole.acts.len(), whole.next), (30, None));
-    // One entry is exchanged for another: that breaks the chain on the page that holds it.
+    // Replacing an entry breaks the chain on that entry's page.
     let other = stand.app.store.get(&keys::journal(12))?.context("entry 12")?.value;
     stand.app.store.txn(Txn::of(vec![Op::put(keys::journal(10), other)]))?;
     assert_eq!(walk(&stand).await?.2.len(), 1);
-    // And one is taken out where a page begins.
+    // So does deleting an entry at a page boundary.
     stand.app.store.txn(Txn::of(vec![Op::delete(keys::journal(14))]))?;
     assert!(!walk(&stand).await?.2.is_empty());
     Ok(())
@@ -255,13 +255,13 @@ async fn who_comes_again_misses_no_event_though_memory_has_forgotten() -> Result
     assert_eq!(sequences(&stand.events("from=3").await?), (4..=end).collect::<Vec<_>>());
     assert_eq!(sequences(&stand.events("from=3&limit=5").await?), (4..=8).collect::<Vec<_>>());
     assert_eq!(sequences(&stand.events("last=4").await?), (end - 3..=end).collect::<Vec<_>>());
-    // From memory where that holds them, with the clock of then.
+    // Events still in memory keep their monotonic timestamps.
     assert!(before.events("last=4").await?.iter().all(|e| e.mono_ns > 0));
-    // Refusals keep their kind on disk.
+    // Denials keep their kind on disk.
     let denied = stand.events("from=0&denied=true").await?;
     assert_eq!(denied.len(), 300);
     assert!(denied.iter().all(|e| e.kind == "refused"), "{denied:?}");
-    // The past, then what comes, once each.
+    // Past events, then new ones, each exactly once.
     let mut body =
         stand.response(&format!("/v1/events?follow=true&from={}", end - 2)).await?.into_body().into_data_stream();
     let told = history::entries(&*stand.app.store, end - 1, end, 1)?;
@@ -272,7 +272,8 @@ async fn who_comes_again_misses_no_event_though_memory_has_forgotten() -> Result
         let line = body.next().await.context("the stream ended")??;
         assert_eq!(serde_json::from_slice::<EventLine>(&line)?.sequence, expected);
     }
-    // With the store away the newest are told from memory; who has missed some is not given a part for the whole.
+    // While the store is unavailable, the latest events come from memory, but a request for older ones fails instead of
+    // returning a partial list.
     before.app.store.txn(Txn::of(vec![Op::put(keys::END, b"no end")]))?;
     assert_eq!(sequences(&before.events("last=4").await?), (end - 3..=end).collect::<Vec<_>>());
     assert_eq!(stand.text("/v1/events?from=3").await?.0, StatusCode::SERVICE_UNAVAILABLE);
@@ -289,10 +290,10 @@ async fn events_of_a_server_that_follows_are_those_of_the_journal() -> Result<()
     };
     crate::cluster::tell_journal(&*stand.app)?;
     assert_eq!(sequences(&stand.events("last=100").await?), (1..=end).collect::<Vec<_>>());
-    // While it drove it told an event that the journal never kept; then another server wrote.
+    // As leader it emitted an event that was never journaled. Then another server wrote.
     let lost = tidegate_controller::Told { sequence: end + 1, text: "never kept".to_owned(), ..told(end)? };
     stand.app.events.tell(lost, true);
-    // What it finds by itself while another drives is for its log alone.
+    // Events that a follower generates go only to its log.
     stand.app.events.tell(tidegate_controller::Told { sequence: 0, ..told(end)? }, false);
     driver.refused("one more thing".to_owned())?;
     crate::cluster::tell_journal(&*stand.app)?;
@@ -345,7 +346,7 @@ async fn what_if_is_answered_from_what_stands_and_names_what_it_does_not_know() 
         let (got, text) = stand.text(&format!("/v1/plan?{query}")).await?;
         assert!(got.as_u16() == status && text.contains(word), "{query}: {got}: {text}");
     }
-    // A question changes nothing, and leaves no trace among what people did.
+    // A what-if query changes nothing and is not audited.
     let audit: Audit = stand.get("/v1/audit").await?;
     assert!(audit.acts.is_empty(), "{audit:?}");
     Ok(())
@@ -358,8 +359,8 @@ async fn what_the_edges_say_is_told_to_no_part_but_a_server() -> Result<()> {
         let mut request = tonic::Request::new(NewsAsked::default());
         request.extensions_mut().insert(PeerInfo { address: None, identity: proven.map(str::to_owned) });
         let answer = stand.app.peers.news(request).await;
-        // Whoever is let in hears that this version of the question is not spoken.
-        let status = answer.err().context("an empty question was answered")?;
+        // An authorized peer gets an unsupported-version error instead.
+        let status = answer.err().context("an empty request succeeded")?;
         ensure!((status.code() == tonic::Code::PermissionDenied) == refused, "{proven:?}: {status}");
     }
     Ok(())
@@ -378,11 +379,11 @@ async fn every_check_that_is_not_well_says_how_to_mend_it() -> Result<()> {
     Ok(())
 }
 
-/// Neither what it said at the start counts, nor which way that came which runs.
+/// The check ignores the directory's contents at startup and how the active configuration was applied.
 #[tokio::test]
 async fn the_directory_is_compared_by_what_it_says_now() -> Result<()> {
     let (mut stand, dir) = (Stand::new()?, tempfile::tempdir()?);
-    Arc::get_mut(&mut stand.app).context("somebody holds it")?.flags.config = Some(dir.path().to_owned());
+    Arc::get_mut(&mut stand.app).context("the app is shared")?.flags.config = Some(dir.path().to_owned());
     let found = async |stand: &Stand| -> Result<String> {
         let checks: Checks = stand.get("/v1/checks").await?;
         let line = checks.checks.into_iter().find(|c| c.name == "the configuration directory is what runs");
@@ -426,7 +427,7 @@ async fn an_api_in_trouble_is_shown_everywhere() -> Result<()> {
     let region: tidegate_api::Explanation = stand.get("/v1/explain/region/aws/us-east-1").await?;
     assert!(region.sentences.contains(&"api aws is in trouble: anna says so: a test".to_owned()), "{region:?}");
     let reasons = region.places.iter().flat_map(|p| &p.reasons);
-    assert!(reasons.into_iter().any(|r| r.starts_with("the API of aws is in trouble")), "{region:?}");
+    assert!(reasons.into_iter().any(|r| r.starts_with("the API of aws is impaired")), "{region:?}");
     let (_, page) = stand.text("/metrics").await?;
     for line in
         ["tidegate_provider_api_trouble{provider=\"aws\"} 1", "tidegate_provider_api_trouble{provider=\"gcp\"} 0"]
@@ -437,22 +438,22 @@ async fn an_api_in_trouble_is_shown_everywhere() -> Result<()> {
     Ok(())
 }
 
-/// Whatever there are verdicts on can be asked about, well or not.
+/// Any subject with a verdict can be explained, healthy or not.
 #[tokio::test]
 async fn a_verdict_is_explained_with_its_evidence_and_what_would_change_it() -> Result<()> {
     let mut stand = Stand::new()?;
     stand.take(Input::Tick)?;
     for (about, parts) in [("provider/aws", 3), ("region/aws/us-east-1", 1), ("endpoint/payroll-aws-us-east-1-0", 1)] {
         let found: tidegate_api::Explanation = stand.get(&format!("/v1/explain/{about}")).await?;
-        let first = found.sentences.first().context("no sentence")?;
+        let first = found.sentences.first().context("no message")?;
         assert!(first.starts_with("it is unknown: 0 of "), "{about}: {first}");
-        assert!(found.would_change.iter().any(|s| s.contains("must be fit to vote")), "{found:?}");
+        assert!(found.would_change.iter().any(|s| s.contains("vantages to be eligible")), "{found:?}");
         let regions: std::collections::BTreeSet<&str> = found.places.iter().map(|p| p.region.as_str()).collect();
         assert_eq!(regions.len(), parts, "{about}: {regions:?}");
         assert!(found.verdicts.iter().any(|v| about.ends_with(&v.name)), "{about}");
     }
     let outside: tidegate_api::Explanation = stand.get("/v1/explain/provider/outside").await?;
-    assert_eq!(outside.sentences.first().map(String::as_str), Some("nothing stands there that could fail"));
+    assert_eq!(outside.sentences.first().map(String::as_str), Some("it has no endpoints, so there is no verdict"));
     let (status, text) = stand.text("/v1/explain/endpoint/payroll").await?;
     assert!(status == StatusCode::NOT_FOUND && text.contains("payroll-aws-eu-central-1-0"), "{status}: {text}");
     Ok(())
@@ -471,14 +472,14 @@ async fn a_scrape_shows_whole_values_and_counters_as_counters() -> Result<()> {
     assert!(value("tidegate_store_file_bytes").is_some_and(|v| v > 0.0), "{page}");
     assert!(value("tidegate_store_reserve_bytes").is_some_and(|v| v > 0.0), "{page}");
     assert_eq!(value("tidegate_places_unresolved"), Some(0.0));
-    // Its own member of the gossip, under the same names as a prober's.
+    // The server's gossip metrics have the same names as a prober's.
     assert_eq!(value("tidegate_gossip_members"), Some(0.0));
     assert_eq!(value("tidegate_gossip_dropped_total{reason=\"forged\"}"), Some(0.0));
     assert!(page.contains("# TYPE tidegate_gossip_rejoins_total counter"), "{page}");
     let abort = value("tidegate_override_ends_timestamp_seconds{kind=\"ramp_abort\"}").context("no end is shown")?;
     assert!((abort - (end.0 / 1000) as f64).abs() < 60.0, "{abort}");
     assert_eq!(value("tidegate_override_ends_timestamp_seconds{kind=\"drain\"}"), Some(0.0));
-    // Two who ask at once each see every series.
+    // Concurrent scrapes each see every series.
     let lines = page.lines().filter(|l| !l.starts_with('#')).count();
     let app = &stand.app;
     let counts: Vec<usize> = std::thread::scope(|scope| {
@@ -502,7 +503,7 @@ async fn a_scrape_shows_whole_values_and_counters_as_counters() -> Result<()> {
 #[tokio::test]
 async fn metrics_tell_a_store_that_is_away_from_a_full_one_and_when_it_was_backed_up() -> Result<()> {
     let stand = Stand::new()?;
-    let mut model = (*stand.app.model.load_full().context("a picture")?).clone();
+    let mut model = (*stand.app.model.load_full().context("a snapshot")?).clone();
     let words = "no space, no leader".to_owned();
     for (store, away, well) in [
         (StoreState::Well, 0, 1),
@@ -516,7 +517,7 @@ async fn metrics_tell_a_store_that_is_away_from_a_full_one_and_when_it_was_backe
             assert!(page.lines().any(|l| l == line), "{line}, {:?}: {page}", model.store);
         }
     }
-    // One that was broken off is none.
+    // An interrupted backup does not count.
     let (taken, began) = (&stand.app.metrics.last_backup, clock::wall().0 / 1000);
     drop(stand.response("/v1/store/backup").await?);
     assert_eq!(taken.get(), 0);

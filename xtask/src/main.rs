@@ -1,7 +1,6 @@
-//! Automation of the repository: `cargo xtask --help`.
+//! Repository automation: `cargo xtask --help`.
 //!
-//! Owns what a person types after `git clone`. Depends on no workspace crate, so that it builds on a bare machine and
-//! can install what the others need before they build.
+//! Depends on no workspace crate, so it builds on a bare machine and can install what the others need.
 
 mod prober;
 mod run;
@@ -14,7 +13,7 @@ use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 
 #[derive(Debug, Parser)]
-#[command(name = "cargo xtask", about = "Builds, checks and shows Tidegate")]
+#[command(name = "cargo xtask", about = "Builds, tests and demonstrates Tidegate")]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
@@ -22,25 +21,27 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Installs what building and testing need beyond Rust, and says what and why.
+    /// Installs the build and test dependencies beyond Rust, and explains each.
     Setup {
-        /// Only say what is missing.
+        /// Only list what is missing.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Plays a scenario: by default a region dies, prices jump, and pods and traffic move. Arguments go to `tidegate-stage demo`.
+    /// Runs a demo scenario: by default a region fails, prices jump, and pods and traffic move. Arguments are passed to
+    /// `tidegate-stage demo`.
     Demo {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// All tests, those with real Envoy and real faults included.
+    /// Runs all tests, including those with real Envoy and real faults.
     Test {
         /// Only tests whose name contains this.
         filter: Option<String>,
     },
-    /// Formatting, the house rules, all tests, and beside them lints and documentation: what must pass before a change lands.
+    /// Runs everything that must pass before a change lands: formatting, repository checks, tests, lints and
+    /// documentation.
     Ci,
-    /// The house rules: arrows between rooms, sizes, left-overs, error pages, licences.
+    /// Runs the repository checks: crate dependencies, size limits, leftover macros, error pages and licences.
     Tidy,
     /// Runs a benchmark: `failover`, `stories`, `outlive`, `promotion`, `detection`, `kubernetes`, `economics`, `plan`, `prober`, `upgrade`. Arguments after the name go to it.
     Bench {
@@ -48,14 +49,14 @@ enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Plays scenarios in virtual time over many seeds: `--scenario NAME|FILE|all --seeds A..B`, `--trace`, `--list`.
+    /// Runs scenarios in virtual time over many seeds: `--scenario NAME|FILE|all --seeds A..B`, `--trace`, `--list`.
     Simulate {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
     /// Recomputes a demo's summary from its raw files alone.
     VerifyRun { dir: String },
-    /// Writes the JSON schema of the configuration and the OpenAPI document anew.
+    /// Regenerates the configuration's JSON schema and the OpenAPI document.
     Schemas,
 }
 

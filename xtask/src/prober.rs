@@ -1,18 +1,18 @@
-//! `cargo xtask bench prober`: 500 targets at 500 ms on one prober: how late probes start, what they cost.
+//! `cargo xtask bench prober`: start lateness and CPU use of one prober with 500 targets at 500 ms.
 //!
-//! Owns the reading of what `health-prober measure` prints, and the row shape that all benches share. Refuses to measure:
-//! the program does that, its targets in a process of their own.
+//! `health-prober measure` does the measuring. This file converts its output to the row format that all benchmarks
+//! share.
 
 use crate::shell::{output, root, run};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// How long it is measured, in seconds, after the warm-up.
+/// Measurement time in seconds, after the warm-up.
 const SECONDS: &str = "20";
 const TARGETS: &str = "500";
 
-/// What `health-prober measure` found.
+/// The results of `health-prober measure`.
 #[derive(Debug, PartialEq)]
 struct Found {
     probes: u64,
@@ -31,7 +31,7 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
     let load = load()?;
     let said = output("target/debug/health-prober", &["measure", "--targets", TARGETS, "--seconds", SECONDS])?;
     print!("{said}");
-    let found = read(&said).context("what `health-prober measure` printed cannot be read")?;
+    let found = read(&said).context("cannot parse the output of `health-prober measure`")?;
     let text = std::fs::read_to_string(root().join("benches/targets.toml"))?;
     let rows = rows(&found, &text.parse()?);
     println!("{:<30} {:>8} {:>8}   target", "", "p50", "p99");
@@ -54,7 +54,7 @@ fn load() -> Result<f64> {
     Ok(std::fs::read_to_string("/proc/loadavg")?.split(' ').next().unwrap_or_default().parse()?)
 }
 
-/// `met` by the targets; a row without a target is not met, so that no gate is lost by a slip of the pen.
+/// Builds the result rows. A row without a target counts as missed, so a typo cannot disable a check.
 fn rows(found: &Found, targets: &toml::Table) -> Vec<Value> {
     let row = |id: &str, value: f64, p50: Option<f64>, unit: &str| {
         let target = targets.get("prober").and_then(|t| t.get(id)).and_then(toml::Value::as_float);

@@ -10,25 +10,25 @@ pub(crate) fn root() -> PathBuf {
     here.parent().map_or(here.clone(), PathBuf::from)
 }
 
-/// Where `setup` puts what is no Debian package.
+/// The directory where `setup` puts tools that are not Debian packages.
 pub(crate) fn tools() -> PathBuf {
     root().join("target/tools")
 }
 
-/// Whether cargo sets a variable for the package that it runs.
+/// Whether this is one of the variables cargo sets for the package it runs.
 fn is_of_package(name: &str) -> bool {
     ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|of| name.starts_with(of))
 }
 
-/// A command in the repository's root, our tools first on its PATH.
+/// A command that runs in the repository root with our tools first on its PATH.
 pub(crate) fn command(program: &str, args: &[&str]) -> Command {
     let mut command = Command::new(program);
     let path = std::env::var("PATH").unwrap_or_default();
     let tools = tools().display().to_string();
     let path = format!("{tools}:{tools}/nextest/bin:{tools}/deny/bin:{path}:/usr/sbin:/sbin");
     command.args(args).current_dir(root()).env("PATH", path);
-    // What cargo says of this package: crates whose build looks at it (`ring`) would be built anew, and all that use them, each time
-    // that somebody changes between `cargo build` and `cargo xtask`.
+    // Remove cargo's package variables. Build scripts such as `ring`'s read them, which would force a rebuild on every
+    // switch between `cargo build` and `cargo xtask`.
     let own = std::env::vars_os().map(|(name, _)| name);
     for name in own.filter(|name| is_of_package(&name.to_string_lossy())) {
         command.env_remove(name);
@@ -36,12 +36,12 @@ pub(crate) fn command(program: &str, args: &[&str]) -> Command {
     command
 }
 
-/// Runs and fails when the program does.
+/// Runs a program and fails if it does.
 pub(crate) fn run(program: &str, args: &[&str]) -> Result<()> {
     run_with(program, args, &[])
 }
 
-/// Runs with more environment.
+/// Like `run`, with extra environment variables.
 pub(crate) fn run_with(program: &str, args: &[&str], env: &[(&str, &str)]) -> Result<()> {
     eprintln!("$ {program} {}", args.join(" "));
     let status = command(program, args)
@@ -54,7 +54,7 @@ pub(crate) fn run_with(program: &str, args: &[&str], env: &[(&str, &str)]) -> Re
     Ok(())
 }
 
-/// Whether the program runs and says that it is content; prints nothing.
+/// Whether the program runs and exits successfully. Prints nothing.
 pub(crate) fn succeeds(program: &str, args: &[&str]) -> bool {
     command(program, args)
         .stdin(Stdio::null())
@@ -64,7 +64,7 @@ pub(crate) fn succeeds(program: &str, args: &[&str]) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-/// What the program prints.
+/// Runs a program and returns its standard output.
 pub(crate) fn output(program: &str, args: &[&str]) -> Result<String> {
     let out = command(program, args).output().with_context(|| format!("`{program}` could not be started"))?;
     if !out.status.success() {

@@ -1,6 +1,6 @@
-//! `cargo xtask bench upgrade`: an older Tidegate beside this one in one control plane.
+//! `cargo xtask bench upgrade`: runs an older Tidegate next to this one in one control plane.
 //!
-//! Owns the building of the older one, in a worktree of its own. Refuses to judge: the story in `tests/e2e/upgrade.rs` does.
+//! This file builds the older version in its own worktree. The checks are in `tests/e2e/upgrade.rs`.
 
 use crate::run::ALL;
 use crate::shell::{command, output, root, run, run_with};
@@ -8,8 +8,8 @@ use anyhow::{Context, Result, bail};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What is taken for the version before as long as nothing was released: servers on one etcd hear each other since, and parts do not
-/// speak TLS yet.
+/// The baseline commit until there is a release. It has peering between servers on one etcd, but no TLS between
+/// components.
 const FIRST: &str = "d57a9303dcbcd97daf1c7f5c280af09b3e59322c";
 const PROGRAMS: [&str; 4] = ["xds-server", "health-prober", "edge-proxy", "tidegate"];
 
@@ -21,12 +21,12 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
     };
     let describe = |args: &[&str]| output("git", &[&["describe", "--tags"], args].concat()).ok();
     let (rev, why) = match (from, last_tag(describe)) {
-        (Some(rev), _) => (rev.to_owned(), "as asked"),
+        (Some(rev), _) => (rev.to_owned(), "as requested"),
         (None, Some(tag)) => (tag, "the last tag before this version"),
-        (None, None) => (FIRST.to_owned(), "there is no tag before this version; `--from REV` takes another"),
+        (None, None) => (FIRST.to_owned(), "there is no tag before this version; use `--from REV` to choose another"),
     };
     let commit = output("git", &["rev-parse", "--verify", "--quiet", &format!("{rev}^{{commit}}")])
-        .with_context(|| format!("`{rev}` is no commit of this repository: name one with --from"))?;
+        .with_context(|| format!("`{rev}` is not a commit of this repository: name one with --from"))?;
     let commit = commit.trim();
     if from.is_none() {
         output("git", &["merge-base", "--is-ancestor", commit, "HEAD"])
@@ -43,14 +43,14 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
     run_with("cargo", &[&["test"], ALL, &story].concat(), &env)
 }
 
-/// The last tag before this version, by the answers of `git describe --tags`.
+/// The last tag before this version, according to `git describe --tags`.
 fn last_tag(describe: impl Fn(&[&str]) -> Option<String>) -> Option<String> {
-    // A tag on this very commit names this version: it would be compared with itself.
+    // A tag on this commit names this version, which must not be compared with itself.
     let since = if describe(&["--exact-match", "HEAD"]).is_some() { "HEAD^" } else { "HEAD" };
     describe(&["--abbrev=0", since]).map(|tag| tag.trim().to_owned())
 }
 
-/// The folder with the programs of that commit; built if they are not there yet.
+/// The directory with that commit's programs. Builds them if needed.
 fn older(commit: &str) -> Result<PathBuf> {
     let home = root().join("target/upgrade").join(commit);
     if PROGRAMS.iter().all(|name| home.join(name).is_file()) {
@@ -58,7 +58,7 @@ fn older(commit: &str) -> Result<PathBuf> {
     }
     let source = root().join("target/upgrade/source");
     let shown = source.display().to_string();
-    // One that was broken off left its worktree behind.
+    // Remove the worktree that an interrupted run may have left.
     let _ = command("git", &["worktree", "remove", "--force", &shown]).output();
     run("git", &["worktree", "add", "--force", "--detach", &shown, commit])?;
     let built = build(&source, &home);
@@ -66,11 +66,11 @@ fn older(commit: &str) -> Result<PathBuf> {
     built.map(|()| home)
 }
 
-/// In a target folder of its own: cargo tells what is fresh by the times of files, and would take one version's rooms for the other's.
+/// Builds in a separate target directory, because cargo uses file times and would confuse the two versions' crates.
 fn build(source: &Path, home: &Path) -> Result<()> {
     let manifest = source.join("Cargo.toml").display().to_string();
     let target = root().join("target/upgrade/target");
-    // Only what every version has: today's features are not all known there.
+    // Use only features that every version has.
     let mut all =
         vec!["build", "--locked", "--manifest-path", &manifest, "--workspace", "--features", "xds-server/etcd"];
     all.extend(PROGRAMS.iter().flat_map(|name| ["--bin", name]));

@@ -1,4 +1,4 @@
-//! The facts of money and carbon.
+//! Comparison facts for cost and carbon settings.
 
 use super::{Keys, keys, listed, money};
 use tidegate_domain::{Budget, Economics, Fleet, Millis, Pool, Tariff, Tier, Workload};
@@ -106,7 +106,7 @@ fn time(span: Millis) -> String {
     format!("{} ms", span.0)
 }
 
-/// In the largest unit of which it is a whole number.
+/// Formats a size in the largest unit that divides it evenly.
 fn size(bytes: u64) -> String {
     let steps = (bytes.max(1).trailing_zeros() / 10).min(4);
     format!("{} {}", bytes >> (10 * steps), ["B", "KB", "MB", "GB", "TB"][steps as usize])

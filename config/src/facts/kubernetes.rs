@@ -1,4 +1,5 @@
-//! The facts of clusters and placements. They are also what the revision hashes, so every field must appear.
+//! Comparison facts for clusters and placements. The revision hashes these strings, so every field must appear and
+//! their wording must not change.
 
 use super::{Keys, keys, listed};
 use tidegate_domain::{Cluster, Fleet, Millis, Placement, Reach, ServicePort, WorkloadRole};

@@ -1,4 +1,4 @@
-//! Where a provider's own API says how it does: a URL → a target to be probed.
+//! Turns a provider's API status URL into a probe target.
 
 use super::Built;
 use super::text::{host_port, is_host, unit};
@@ -8,7 +8,7 @@ use crate::units;
 use std::collections::BTreeSet;
 use tidegate_domain::{Check, CheckKind, Millis, ProviderApi, ProviderIx};
 
-/// An API is asked now and then only: it is somebody else's, and what follows is no haste.
+/// Provider APIs are probed infrequently: they belong to a third party, and the reaction is not urgent.
 const INTERVAL: Millis = Millis(5_000);
 const TIMEOUT: Millis = Millis(3_000);
 const IN_A_ROW: u8 = 3;
@@ -23,7 +23,7 @@ pub(super) fn lower(provider: ProviderIx, spec: &At<ApiStatusSpec>, src: &Src, b
     let mut count = |stated: &Option<At<u8>>, key: &str| {
         if let Some(zero) = stated.as_ref().filter(|c| c.value == 0) {
             let key = format!("spec.apiStatus.{key}");
-            sink.error(src, zero.line, &key, "0 results in a row decide nothing", "write 1 or more");
+            sink.error(src, zero.line, &key, "the count must not be 0", "write 1 or more");
         }
         stated.as_ref().map_or(IN_A_ROW, |c| c.value)
     };
@@ -34,7 +34,7 @@ pub(super) fn lower(provider: ProviderIx, spec: &At<ApiStatusSpec>, src: &Src, b
     built.fleet.apis.push(ProviderApi { provider, host, port, check });
 }
 
-/// A time that may be left out, within bounds.
+/// Parses an optional duration and checks its bounds.
 pub(super) fn time(
     stated: Option<&At<DurationText>>,
     key: &str,
@@ -45,12 +45,12 @@ pub(super) fn time(
     let Some(text) = stated else { return usual };
     let time = unit(text, units::duration, src, key, sink);
     if units::duration(&text.value.0).is_ok() && !(least..=most).contains(&time) {
-        sink.error(src, text.line, key, format!("{time} is out of bounds"), &format!("write {least} to {most}"));
+        sink.error(src, text.line, key, format!("{time} is out of range"), &format!("write {least} to {most}"));
     }
     time
 }
 
-/// `https://host:port/path` taken apart.
+/// Splits `https://host:port/path` into its parts.
 fn read(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, CheckKind)> {
     let mut bad = |what: String, mend: &str| {
         sink.error(src, url.line, URL, what, mend);
@@ -60,27 +60,27 @@ fn read(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, Ch
     let (tls, rest) = match (text.strip_prefix("https://"), text.strip_prefix("http://")) {
         (Some(rest), _) => (true, rest),
         (None, Some(rest)) => (false, rest),
-        (None, None) => return bad(format!("`{text}` is no URL"), "write `https://host/path`"),
+        (None, None) => return bad(format!("`{text}` is not a URL"), "write `https://host/path`"),
     };
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let path = if path.is_empty() { "/" } else { path };
     if authority.contains('@') {
-        return bad("a URL that is probed holds no password".to_owned(), "name a path that answers without one");
+        return bad("a probe URL must not contain credentials".to_owned(), "use a path that needs no authentication");
     }
     if path.contains('#') || !Check::is_sendable(path) {
-        let what = format!("`{path}` has a character that no request line may hold");
+        let what = format!("`{path}` contains a character that is not allowed in an HTTP request line");
         return bad(what, "write it percent-encoded, without `#`");
     }
     let usual = if tls { 443 } else { 80 };
     let (host, port) = match host_port(authority) {
         Some(pair) => pair,
         None if is_host(authority) => (authority, usual),
-        None => return bad(format!("`{authority}` is no host"), "write a host name or an IP address, `:` and a port"),
+        None => return bad(format!("`{authority}` is not a valid host"), "write a host name or IP address, optionally with `:PORT`"),
     };
     Some((host.to_owned(), port, CheckKind::Http { path: path.to_owned(), tls, host: None }))
 }
 
-/// An API that too few can judge is never found in trouble.
+/// Warns about APIs with too few vantages to ever be declared impaired.
 pub(super) fn judged(raw: &Raw, built: &Built, sink: &mut Sink) {
     let fleet = &built.fleet;
     for api in &fleet.apis {
@@ -88,8 +88,8 @@ pub(super) fn judged(raw: &Raw, built: &Built, sink: &mut Sink) {
         let outside: BTreeSet<ProviderIx> = fleet.vantages.iter().map(of).filter(|p| *p != api.provider).collect();
         let spec = raw.providers.get(api.provider.at()).and_then(|d| Some((&d.src, d.spec.api_status.as_ref()?)));
         if let (true, Some((src, spec))) = (outside.len() < 2, spec) {
-            let what = "vantages of fewer than two other providers see it: its trouble is never found";
-            sink.warn(src, spec.line, "spec.apiStatus", what, "place a vantage in another provider");
+            let what = "fewer than two other providers have vantages, so an outage of this API is never detected";
+            sink.warn(src, spec.line, "spec.apiStatus", what, "add a vantage in another provider");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Checks over the whole fleet: clashes, places that contradict each other, too few senses.
+//! Fleet-wide validation: conflicts, unsatisfiable residency, and too few vantages or references.
 
 use super::text::{covers, host_port};
 use super::{Built, Spot, last_of};
@@ -7,7 +7,7 @@ use crate::raw::Raw;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Backends, Class, ClassIx, ClassMatch, Fleet, ProviderIx, Service, ServiceIx};
 
-/// References that every fleet needs, so that losing one still leaves two.
+/// Minimum number of references, so that two remain after losing one.
 const REFERENCES_MIN: usize = 3;
 
 pub(super) fn whole(raw: &Raw, built: &Built, sink: &mut Sink) {
@@ -45,20 +45,20 @@ fn listeners(built: &Built, sink: &mut Sink) {
             let all = |t: &str| matches!(t, "0.0.0.0" | "::");
             let same_place = x.port == y.port && (x.address == y.address || all(&x.address) || all(&y.address));
             if x.name == y.name && x != y {
-                let what = format!("listener `{}` stands at {}:{} in service `{}`", x.name, x.address, x.port, a.name);
-                at(spot, ".name", what, "give it one address and port, or another name", sink);
+                let what = format!("listener `{}` is at {}:{} in service `{}`", x.name, x.address, x.port, a.name);
+                at(spot, ".name", what, "use the same address and port, or another name", sink);
             } else if x.name != y.name && same_place {
-                let what = format!("port {} is taken by listener `{}` of service `{}`", y.port, x.name, a.name);
+                let what = format!("port {} is already used by listener `{}` of service `{}`", y.port, x.name, a.name);
                 at(spot, ".port", what, "use the same listener name to share it, or another port", sink);
             } else if let Some(domain) = a.domains.iter().find(|d| x.name == y.name && b.domains.contains(*d)) {
                 let what = format!("service `{}` has domain `{domain}` on the same listener", a.name);
-                at(spot, "", what, "move the domain to one of the two services", sink);
+                at(spot, "", what, "keep the domain in only one of the two services", sink);
             }
         }
     }
 }
 
-/// Two classes of one service may never both take a request.
+/// Checks that no request can match two classes of one service.
 fn matches(service: &Service, built: &Built, sink: &mut Sink) {
     for (i, b) in service.classes.iter().enumerate() {
         for a in &service.classes[..i] {
@@ -71,9 +71,9 @@ fn matches(service: &Service, built: &Built, sink: &mut Sink) {
                 _ => Some("can match the same request"),
             };
             if let Some(how) = how {
-                let mend = "tell all classes of a service by one header with different values, or all by host";
+                let mend = "distinguish all classes of a service by different values of one header, or all by host";
                 at(spot, ".match", format!("class `{}` {how}", x.name), mend, sink);
-                // One other class is enough to know what to mend.
+                // One conflicting class is enough to report.
                 break;
             }
         }
@@ -91,18 +91,18 @@ fn places(at_service: ServiceIx, service: &Service, backends: &Backends, built: 
         let providers: BTreeSet<ProviderIx> = permitted.iter().map(|r| fleet.provider_of(**r)).collect();
         let (spot, of) = (&built.class_at[class.at()], &fleet.classes[class.at()]);
         if permitted.is_empty() {
-            let what = "no region with endpoints of this service lies in the permitted set".to_owned();
+            let what = "no region with endpoints of this service is in the permitted set".to_owned();
             at(
                 spot,
                 ".permitted",
                 what,
-                "place an endpoint in a permitted country (or a Cluster, with a Placement for this class), or permit one that has some",
+                "add an endpoint in a permitted country (or a Cluster with a Placement for this class), or permit a country that has one",
                 sink,
             );
             continue;
         }
         if providers.len() * usize::from(of.provider_share_max.get()) < 10_000 {
-            let what = format!("{} of each of {} providers is less than all", of.provider_share_max, providers.len());
+            let what = format!("{} at each of {} providers adds up to less than 100 %", of.provider_share_max, providers.len());
             warn(spot, ".providerShareMax", what, "raise the share, or serve the class from one more provider", sink);
         }
     }
@@ -123,23 +123,23 @@ fn endpoints(built: &Built, sink: &mut Sink) {
     for (endpoint, spot) in fleet.endpoints.iter().zip(&built.endpoint_at) {
         let region = fleet.regions.get(endpoint.region.at());
         if let Some(region) = region.filter(|r| r.vantage_only) {
-            let what = format!("`{}` is a place for vantages only", region.name);
+            let what = format!("`{}` is a vantage-only region", region.name);
             at(
                 spot,
                 ".region",
                 what,
-                "place the endpoint elsewhere, or declare the region without `vantageOnly`",
+                "move the endpoint, or remove `vantageOnly` from the region",
                 sink,
             );
         }
         if let Some(other) = names.insert(&endpoint.name, spot) {
-            let what = format!("`{}` names an endpoint in {} already", endpoint.name, other.src.file);
-            at(spot, ".name", what, "give each endpoint a name of its own", sink);
+            let what = format!("the endpoint name `{}` is already used in {}", endpoint.name, other.src.file);
+            at(spot, ".name", what, "give each endpoint a unique name", sink);
         }
         let address = (endpoint.service, &endpoint.host, endpoint.port);
         if let Some(other) = addresses.insert(address, endpoint).filter(|_| !endpoint.is_discovered()) {
-            let what = format!("{}:{} is endpoint `{}` already", endpoint.host, endpoint.port, other.name);
-            at(spot, ".host", what, "keep one of the two", sink);
+            let what = format!("{}:{} is already used by endpoint `{}`", endpoint.host, endpoint.port, other.name);
+            at(spot, ".host", what, "remove one of them", sink);
         }
     }
 }
@@ -154,11 +154,11 @@ fn references(raw: &Raw, built: &Built, sink: &mut Sink) {
                 1 => "1 reference is too few".to_owned(),
                 n => format!("{n} references are too few"),
             };
-            let mend = "declare three of kind Reference: a vantage that reaches two knows that it is connected itself";
+            let mend = "declare three documents of kind Reference: a vantage must reach two to confirm its own connectivity";
             sink.whole(Severity::Error, last_of(raw, "Reference"), "Reference", what, mend);
         } else if networks.len() < 2 {
-            let mend = "place them in at least two networks: one network's trouble must not look like ours";
-            let what = "all references stand in one network";
+            let mend = "spread them over at least two networks, so that one network's outage does not look like lost connectivity";
+            let what = "all references are in one network";
             sink.whole(Severity::Error, last_of(raw, "Reference"), "Reference", what, mend);
         } else {
             lone_networks(built, sink);
@@ -175,14 +175,14 @@ fn references(raw: &Raw, built: &Built, sink: &mut Sink) {
     }
     for (reference, spot) in fleet.references.iter().zip(&built.reference_at) {
         if let Some(place) = host_port(&reference.address).and_then(|(host, _)| places.get(host)) {
-            let what = format!("the reference stands in the fleet: {place} has the same host");
-            at(spot, ".address", what, "name a host that the fleet's own trouble cannot take along", sink);
+            let what = format!("the reference is inside the fleet: {place} has the same host");
+            at(spot, ".address", what, "use a host that an outage of the fleet cannot affect", sink);
         }
     }
 }
 
-/// A vantage must reach two references in two networks. Where all but one stand in one network, the loss of that one
-/// takes the voice of every vantage.
+/// A vantage must reach two references in two networks. If all but one share a network, losing that one makes every
+/// vantage ineligible.
 fn lone_networks(built: &Built, sink: &mut Sink) {
     let references = &built.fleet.references;
     for (i, (reference, spot)) in references.iter().zip(&built.reference_at).enumerate() {
@@ -190,7 +190,7 @@ fn lone_networks(built: &Built, sink: &mut Sink) {
             references.iter().enumerate().filter(|(j, _)| *j != i).map(|(_, r)| &r.network).collect();
         if others.len() < 2 {
             let what = format!(
-                "without reference `{}` all others stand in one network, and no vantage would have a vote",
+                "without reference `{}`, all others are in one network and no vantage could vote",
                 reference.name
             );
             warn(spot, ".network", what, "declare one more reference in another network", sink);
@@ -203,13 +203,13 @@ fn vantages(raw: &Raw, fleet: &Fleet, sink: &mut Sink) {
     if providers.len() < 2 {
         let what = match fleet.vantages.len() {
             0 => "the fleet has no vantage".to_owned(),
-            n => format!("all {n} vantages stand in one provider"),
+            n => format!("all {n} vantages are in one provider"),
         };
-        let mend = "place vantages in two providers or more: a verdict needs two that agree";
+        let mend = "run vantages in at least two providers: a verdict needs agreement from two";
         sink.whole(Severity::Error, last_of(raw, "Vantage"), "Vantage", what, mend);
     } else if !fleet.vantages.iter().any(|v| fleet.regions[v.region.at()].vantage_only) {
-        let mend = "place one in a region with `vantageOnly: true`: it still sees when the clouds do not";
-        let what = "no vantage stands outside the providers that serve";
+        let mend = "add one in a region with `vantageOnly: true`, which keeps observing when the clouds cannot";
+        let what = "no vantage is outside the providers that serve traffic";
         sink.whole(Severity::Warning, last_of(raw, "Vantage"), "Vantage", what, mend);
     }
 }
@@ -221,27 +221,27 @@ fn demand(built: &Built, sink: &mut Sink) {
         let groups = 0..fleet.groups.len();
         let served = |g: usize| fleet.permits_group(ix, g.into());
         if !groups.clone().any(served) {
-            let what = "no client group stands in a permitted country: every request is answered 451".to_owned();
+            let what = "no client group is in a permitted country: every request gets HTTP 451".to_owned();
             warn(spot, ".permitted", what, "declare a client group there, or permit the country of one", sink);
         }
         for demand in class.demand.iter().filter(|d| d.load.0 > 0 && !served(d.group.at())) {
             let group = &fleet.groups[demand.group.at()];
-            let what = format!("clients of `{}` stand in {} and are answered 451", group.name, group.jurisdiction);
+            let what = format!("clients of `{}` are in {} and get HTTP 451", group.name, group.jurisdiction);
             warn(spot, &format!(".demand.{}", group.name), what, "remove the demand, or permit the country", sink);
         }
         unreachable_host(class, fleet, spot, sink);
     }
 }
 
-/// A host match is in vain where a service with a more special domain on the same listener takes the host.
+/// A host match is unreachable if another service on the listener has a more specific domain for that host.
 fn unreachable_host(class: &Class, fleet: &Fleet, spot: &Spot, sink: &mut Sink) {
     let ClassMatch::Host(host) = &class.matched_by else { return };
     let own = &fleet.services[class.service.at()];
     let best = |s: &Service| s.domains.iter().filter(|d| covers(d, host)).map(|d| (!d.contains('*'), d.len())).max();
     for other in fleet.services.iter().filter(|o| o.listener.name == own.listener.name && o.name != own.name) {
         if best(other) > best(own) {
-            let what = format!("unreachable: service `{}` takes host `{host}` on the same listener", other.name);
-            at(spot, ".match.host", what, "name the host among this service's domains", sink);
+            let what = format!("unreachable: service `{}` handles host `{host}` on the same listener", other.name);
+            at(spot, ".match.host", what, "add the host to this service's domains", sink);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Which two letters are a country. Owns the list of ISO 3166-1 alpha-2 as it stands in 2026, 249 codes, and what people
-//! write instead of one; refuses codes that are only reserved (`UK`, `EU`) or free for users (`XX`, `ZZ`).
+//! Validates country codes against ISO 3166-1 alpha-2 as of 2026 (249 codes), and suggests fixes for common mistakes.
+//! Reserved codes (`UK`, `EU`) and user-assigned codes (`XX`, `ZZ`) are rejected.
 
 /// Every code, in order.
 const CODES: &str = "\
@@ -15,30 +15,30 @@ const CODES: &str = "\
     TG TH TJ TK TL TM TN TO TR TT TV TW TZ UA UG UM US UY UZ VA VC VE VG VI \
     VN VU WF WS YE YT ZA ZM ZW";
 
-/// What is written for a country and is none, with what is meant.
+/// Common invalid codes and their hints.
 const MEANT: &[(&str, &str)] = &[
     ("UK", "did you mean `GB`?"),
     ("EN", "did you mean `GB`?"),
     ("EL", "did you mean `GR`?"),
-    ("EU", "name each country, as in `[DE, NL]`: the union is no jurisdiction of a region"),
+    ("EU", "list each country, such as `[DE, NL]`: the EU is not a jurisdiction for a region"),
     ("SU", "did you mean `RU`?"),
     ("YU", "did you mean `RS`?"),
-    ("XK", "Kosovo has no code of ISO 3166-1: name the law that holds, as in `AL` or `RS`"),
+    ("XK", "Kosovo has no ISO 3166-1 code: use the jurisdiction that applies, such as `AL` or `RS`"),
 ];
 
-/// Whether `code` is one.
+/// Whether `code` is a valid country code.
 pub(super) fn is_country(code: &str) -> bool {
     CODES.split_ascii_whitespace().any(|c| c == code)
 }
 
-/// What to write instead of `given`.
+/// A hint for the invalid code `given`.
 pub(super) fn instead(given: &str) -> String {
     let upper = given.to_ascii_uppercase();
     if is_country(&upper) {
         return format!("write it in upper case: `{upper}`");
     }
     MEANT.iter().find(|(code, _)| *code == upper).map_or_else(
-        || "write a code of ISO 3166-1, two upper-case letters, as in `DE`".to_owned(),
+        || "write a two-letter upper-case ISO 3166-1 code, such as `DE`".to_owned(),
         |(_, mend)| (*mend).to_owned(),
     )
 }

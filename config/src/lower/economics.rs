@@ -1,4 +1,4 @@
-//! Economics, pools, workloads and budgets, and what of them contradicts the rest of the fleet.
+//! Validates Economics, Pool, Workload and Budget documents, including their consistency with the rest of the fleet.
 
 use super::tariffs::{self, TariffRow};
 use super::text::unit;
@@ -16,7 +16,7 @@ use tidegate_domain::{
 const TICK_MIN: Millis = Millis(100);
 const HOUR_MIN: Millis = Millis(60 * TICK_MIN.0);
 
-/// Reads the keys below `spec` of one document.
+/// Parses the keys under one document's `spec`.
 pub(super) struct Spec<'a>(pub(super) &'a Src, pub(super) &'a mut Sink);
 
 type Parse<T> = fn(&str) -> Result<T, Expected>;
@@ -25,7 +25,7 @@ impl Spec<'_> {
     pub(super) fn read<T: Default>(&mut self, text: &At<impl AsRef<str>>, parse: Parse<T>, key: &str) -> T {
         unit(text, parse, self.0, &format!("spec.{key}"), self.1)
     }
-    /// None also beside a fault, so that no second one is made of a stand-in.
+    /// Also returns `None` for an invalid value, so that a placeholder causes no follow-up errors.
     pub(super) fn maybe<T: Default>(
         &mut self,
         text: &Option<At<impl AsRef<str>>>,
@@ -52,7 +52,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) 
     for doc in &raw.pools {
         let Some(at) = tables.regions.at(&doc.name, &doc.src, "name", sink) else { continue };
         if fleet.regions[at].vantage_only {
-            sink.error(&doc.src, doc.name.line, "name", "a place for vantages only carries nothing", "remove the pool");
+            sink.error(&doc.src, doc.name.line, "name", "a vantage-only region serves no traffic", "remove the pool");
         }
         all.pools.push(pool(doc, at.into(), all.carbon_price, sink));
     }
@@ -78,7 +78,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) 
     for doc in &raw.budgets {
         let Some(at) = services.at(&doc.name, &doc.src, "name", sink) else { continue };
         if !built.doubtful && fleet.services[at].classes.iter().all(|c| all.workload(*c).is_none()) {
-            let what = "no class of the service has a workload: nothing counts against its budget";
+            let what = "no class of the service has a workload, so nothing counts against its budget";
             sink.warn(&doc.src, doc.name.line, "name", what, "declare a Workload, or remove the budget");
         }
         all.budgets.push(budget(doc, at.into(), sink));
@@ -96,13 +96,13 @@ fn the_one<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<EconomicsSpec>> 
         docs.first().map(|doc| (&doc.src, doc.name.line))
     }
     for doc in raw.economics.iter().skip(1) {
-        let what = format!("a fleet has one document of kind Economics; `{}` is another", doc.name.value);
+        let what = format!("a fleet can have only one document of kind Economics; `{}` is a second one", doc.name.value);
         sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
     }
     let needs = first(&raw.pools).or(first(&raw.workloads)).or(first(&raw.budgets)).or(first(&raw.tariffs));
     if let Some((src, line)) = needs.filter(|_| raw.economics.is_empty() && !raw.misses("Economics")) {
         let mend = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::EDITION);
-        sink.error(src, line, "kind", "nothing is weighed without a document of kind Economics", &mend);
+        sink.error(src, line, "kind", "cost evaluation requires a document of kind Economics", &mend);
     }
     raw.economics.first()
 }
@@ -114,18 +114,18 @@ fn general(raw: &EconomicsSpec, spec: &mut Spec) -> Economics {
             spec.warn(
                 at,
                 "hour",
-                &format!("{hour} is booked as an hour"),
+                &format!("{hour} is counted as one hour"),
                 "remove the key, unless this is a rehearsal",
             );
         } else {
-            spec.error(at, "hour", &format!("{hour} cannot stand for an hour"), "write 6s to 1h");
+            spec.error(at, "hour", &format!("{hour} is out of range"), "write 6s to 1h");
         }
     }
-    // Forecasts are learned by quarters of an hour.
+    // Forecasts are learned in quarter-hour steps.
     let (tick, most) =
         (spec.maybe(&raw.tick, units::duration, "tick").unwrap_or(Millis(hour.0 / 60)), Millis(hour.0 / 4));
     if let Some(at) = raw.tick.as_ref().filter(|_| !(TICK_MIN..=most).contains(&tick)) {
-        spec.error(at, "tick", &format!("nothing can be weighed every {tick}"), &format!("write {TICK_MIN} to {most}"));
+        spec.error(at, "tick", &format!("a tick of {tick} is out of range"), &format!("write {TICK_MIN} to {most}"));
     }
     let method = |text: &str| {
         let all = [CarbonMethod::AverageLifecycle, CarbonMethod::AverageDirect, CarbonMethod::Marginal];
@@ -147,15 +147,15 @@ fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: 
         carbon: spec.maybe(&raw.carbon, units::carbon, "carbon"),
     };
     if let Some(at) = raw.spare.as_ref().filter(|_| pool.spare > Bps::ZERO && pool.spot_share == Bps::ZERO) {
-        spec.warn(at, "spare", "without spot machines none is kept spare", "state `spotShare`, or remove the key");
+        spec.warn(at, "spare", "spare capacity only applies to spot instances", "set `spotShare`, or remove this key");
     }
     if pool.spot_share > Bps::ZERO && units::money(&raw.list_price.value.0) == Ok(PicoDollars::ZERO) {
-        let mend = "state the price on demand, or remove `spotShare`";
-        spec.error(&raw.list_price, "listPrice", "beside $0 no spot price would be believed", mend);
+        let mend = "set the on-demand price, or remove `spotShare`";
+        spec.error(&raw.list_price, "listPrice", "with a list price of $0, every spot price would be rejected", mend);
     }
     if raw.power.is_none() && carbon_price > PicoDollars::ZERO {
-        let what = "missing: carbon has a price, and this pool would seem to emit none";
-        spec.error(&doc.name, "power", what, "state what a machine draws, as `120 W`");
+        let what = "required because carbon has a price; this pool would appear to emit nothing";
+        spec.error(&doc.name, "power", what, "set the power draw per instance, such as `120 W`");
     }
     pool
 }
@@ -167,7 +167,7 @@ fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut
     replicas.sort();
     let mut spec = Spec(&doc.src, sink);
     if units::load(&raw.per_machine.value.0) == Ok(MilliRps(0)) {
-        spec.error(&raw.per_machine, "perMachine", "no number of such machines is enough", "write a load above 0");
+        spec.error(&raw.per_machine, "perMachine", "an instance must be able to serve some load", "write a load above 0");
     }
     Workload {
         class,
@@ -201,26 +201,26 @@ fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec:
     let (raw, class) = (&doc.spec, &fleet.classes[made.class.at()]);
     if let Some(at) = raw.one_site.as_ref().filter(|at| at.value) {
         if class.provider_share_max < Bps::FULL {
-            let what = format!("one site is 100 % at one provider, and the class allows {}", class.provider_share_max);
+            let what = format!("a single site puts 100 % at one provider, but the class allows {}", class.provider_share_max);
             spec.error(at, "oneSite", &what, "remove this key, or the class's `providerShareMax`");
         }
         if fleet.rules.min_regions_on > 1 {
-            let what = format!("the rules keep every class in {} regions", fleet.rules.min_regions_on);
+            let what = format!("the rules require every class to be in {} regions", fleet.rules.min_regions_on);
             spec.error(at, "oneSite", &what, "remove this key, or write `minRegionsOn: 1`");
         }
     }
     for region in made.replicas.iter().filter(|r| !fleet.permits(made.class, **r)).map(|r| &fleet.regions[r.at()]) {
-        let what = format!("`{}` stands in {}, where the class may not be", region.name, region.jurisdiction);
-        spec.error(&raw.replicas[0], "replicas", &what, "name a region in a permitted country");
+        let what = format!("`{}` is in {}, which the class does not permit", region.name, region.jurisdiction);
+        spec.error(&raw.replicas[0], "replicas", &what, "use a region in a permitted country");
     }
     if let Some(at) = raw.replication_per_hour.as_ref().filter(|_| raw.replicas.is_empty()) {
-        spec.error(at, "replicationPerHour", "it is sent nowhere", "name the regions in `replicas`");
+        spec.error(at, "replicationPerHour", "there are no replicas to send it to", "list the regions in `replicas`");
     }
     for (at, most, key) in
         [(&raw.rtt_max, made.rtt_max, "rttMax"), (&raw.rtt_mean_max, made.rtt_mean_max, "rttMeanMax")]
     {
         if let (Some(at), Some(Millis(0))) = (at, most) {
-            spec.error(at, key, "no region is so near", "write a time above 0, or remove the key");
+            spec.error(at, key, "no region can meet a limit of 0", "write a time above 0, or remove the key");
         }
     }
     if class.migration_cost == PicoDollars::ZERO
@@ -229,7 +229,7 @@ fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec:
         && made.overlap == Millis(0)
     {
         let what = "a move costs nothing, so it needs no evidence beyond `economicMargin`";
-        spec.warn(&doc.name, "overlap", what, "state `overlap`, `volume` or the class's `migrationCost`");
+        spec.warn(&doc.name, "overlap", what, "set `overlap`, `volume` or the class's `migrationCost`");
     }
 }
 
@@ -237,19 +237,19 @@ fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget 
     let (raw, mut spec) = (&doc.spec, Spec(&doc.src, sink));
     let (moves, total) = (spec.maybe(&raw.moves, units::money, "moves"), spec.maybe(&raw.total, units::money, "total"));
     if raw.moves.is_none() && raw.total.is_none() {
-        spec.error(&doc.name, "total", "the budget limits nothing", "state `moves`, `total` or both");
+        spec.error(&doc.name, "total", "the budget sets no limit", "set `moves`, `total` or both");
     }
     if let Some(at) = raw.moves.as_ref().filter(|_| total.is_some() && moves > total) {
-        spec.error(at, "moves", "it is more than `total`, of which it is a part", "lower it, or raise `total`");
+        spec.error(at, "moves", "it exceeds `total`, which includes it", "lower it, or raise `total`");
     }
     Budget { service, moves, total }
 }
 
-/// What is left out would look cheap beside what is stated.
+/// Warns about missing prices, which would make a region look cheaper than the others.
 fn gaps(doc: &Doc<EconomicsSpec>, all: &Economics, fleet: &Fleet, sink: &mut Sink) {
     let mut warn = |what: String, mend| sink.warn(&doc.src, doc.name.line, "name", what, mend);
     if all.workloads.is_empty() {
-        warn("no class has a workload: nothing is weighed".to_owned(), "declare a document of kind Workload");
+        warn("no class has a workload, so no costs are evaluated".to_owned(), "declare a document of kind Workload");
     }
     let weighed = |class: &ClassIx, region| all.workload(*class).is_some() && fleet.permits(*class, region);
     let used =
@@ -257,16 +257,16 @@ fn gaps(doc: &Doc<EconomicsSpec>, all: &Economics, fleet: &Fleet, sink: &mut Sin
     for region in used.map(|e| e.region).filter(|r| all.pool(*r).is_none()).collect::<BTreeSet<_>>() {
         let name = &fleet.regions[region.at()].name;
         warn(
-            format!("`{name}` has no pool: its `costPerMillion` is held against full costs"),
-            "declare a Pool of that name",
+            format!("`{name}` has no pool, so its `costPerMillion` is compared with other regions' full costs"),
+            "declare a Pool with that name",
         );
     }
     let providers: BTreeSet<_> = all.pools.iter().map(|pool| fleet.provider_of(pool.region)).collect();
     for provider in providers.into_iter().filter(|p| !all.tariffs.is_empty() && all.tariff(*p).is_none()) {
         let name = &fleet.providers[provider.at()].name;
         warn(
-            format!("`{name}` has no tariff: its bytes would be free"),
-            "declare a Tariff of that name; `spec: {}` if they are",
+            format!("`{name}` has no tariff, so its data transfer would count as free"),
+            "declare a Tariff with that name; use `spec: {}` if it is free",
         );
     }
 }

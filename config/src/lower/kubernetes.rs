@@ -58,7 +58,7 @@ fn cluster(doc: &Doc<ClusterSpec>, tables: &Tables, fleet: &Fleet, sink: &mut Si
     let region = tables.regions.at(&raw.region, &doc.src, "spec.region", sink);
     let mut spec = Spec(&doc.src, sink);
     if region.and_then(|r| fleet.regions.get(r)).is_some_and(|r| r.vantage_only) {
-        spec.error(&raw.region, "region", "this region holds probers only", "remove `vantageOnly` from the Region");
+        spec.error(&raw.region, "region", "this region is vantage-only", "remove `vantageOnly` from the Region");
     }
     if !(1..=PODS_MAX).contains(&raw.pods_max.value) {
         spec.error(&raw.pods_max, "podsMax", "is out of range", &format!("write 1 to {PODS_MAX}"));
@@ -135,7 +135,7 @@ fn add_pools(index: PlacementIx, workload: &Declared, all: &[Declared], built: &
     }
 }
 
-/// `text` as a name. One that is too long is cut, and ends in a hash of the whole.
+/// Converts `text` to a name. If it is too long, it is truncated and ends in a hash of the full text.
 fn endpoint_name(text: &str) -> Name {
     Name::new(text).unwrap_or_else(|_| {
         let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());

@@ -1,5 +1,5 @@
-//! Documents → `domain::Fleet`. Owns every check of meaning; reports all faults at once and goes on with a stand-in
-//! where a value is wrong, so that one fault does not hide another. Refuses to decide anything about traffic.
+//! Converts documents to a `domain::Fleet` and runs all semantic checks. An invalid value is reported and replaced by a
+//! placeholder, so that one error does not hide another.
 
 mod api;
 mod check;
@@ -23,18 +23,18 @@ use tidegate_domain::{Fleet, Name};
 pub(crate) use policy::Policy;
 pub use tariffs::{TariffRow, shipped_tariffs};
 
-/// Most entries of one kind; below what the domain's indexes can name.
+/// Maximum documents of one kind, within the range of the domain's indexes.
 const FEW_MAX: usize = 65_000;
-/// Most classes or endpoints of a fleet.
+/// Maximum classes or endpoints in a fleet.
 const MANY_MAX: usize = 1_000_000;
 
-/// Names of one kind, in the order of the fleet.
+/// The names of one kind, in fleet order.
 #[derive(Debug)]
 pub(crate) struct Table {
     kind: &'static str,
     by_name: BTreeMap<String, usize>,
     broken: BTreeSet<String>,
-    /// A document of unknown name or kind could not be read: silence is better than a false alarm.
+    /// A document of unknown name or kind failed to parse, so unresolved references are not reported.
     blind: bool,
 }
 
@@ -48,7 +48,7 @@ impl Table {
         let blind = raw.broken.iter().any(|(k, n)| (k.is_empty() || k == kind) && n.is_empty());
         Self { kind, by_name, broken, blind }
     }
-    /// The position of the entry so named; a fault where there is none.
+    /// Returns the index of `name`, or reports an error.
     fn find(&self, name: &str, src: &Src, line: usize, key: &str, sink: &mut Sink) -> Option<usize> {
         if let Some(at) = self.by_name.get(name) {
             return Some(*at);
@@ -67,7 +67,7 @@ impl Table {
     }
 }
 
-/// All tables; made before anything is lowered, so that order of files does not matter.
+/// All name tables, built first so that file order does not matter.
 #[derive(Debug)]
 pub(crate) struct Tables {
     pub(crate) providers: Table,
@@ -76,34 +76,34 @@ pub(crate) struct Tables {
     pub(crate) groups: Table,
 }
 
-/// What was lowered, with the places that later checks point at.
+/// The fleet built so far, with source positions for later checks.
 #[derive(Debug, Default)]
 pub(crate) struct Built {
     pub(crate) fleet: Fleet,
-    /// Per class: where it stands.
+    /// Position of each class.
     pub(crate) class_at: Vec<Spot>,
-    /// Per endpoint: where it stands.
+    /// Position of each endpoint.
     pub(crate) endpoint_at: Vec<Spot>,
-    /// Per reference: where it stands.
+    /// Position of each reference.
     pub(crate) reference_at: Vec<Spot>,
-    /// Per service: its listener.
+    /// Position of each service's listener.
     pub(crate) listener_at: Vec<Spot>,
-    /// Regions, classes or endpoints had faults: conclusions over all of them would mislead.
+    /// Regions, classes or endpoints had errors, so fleet-wide checks would be misleading.
     pub(crate) doubtful: bool,
 }
 
-/// A place in a file.
+/// A position in a file.
 #[derive(Debug, Clone)]
 pub(crate) struct Spot {
     pub(crate) src: Src,
     pub(crate) line: usize,
     pub(crate) key: String,
-    /// Lines of single keys below it, as `(".match", 12)`: in block style each has its own.
+    /// Lines of nested keys, such as `(".match", 12)`. In block style each key has its own line.
     pub(crate) subs: Vec<(String, usize)>,
 }
 
 impl Spot {
-    /// The line of the key `sub` below this place, else of the nearest key above it that has one.
+    /// The line of the nested key `sub`, or of its nearest ancestor that has one.
     fn line_of(&self, sub: &str) -> usize {
         let above =
             |key: &str| sub.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']));
@@ -112,7 +112,7 @@ impl Spot {
     }
 }
 
-/// Where the last document of a kind begins: what a whole fleet lacks is added behind it.
+/// The position of the last document of a kind, where a missing one would be added.
 fn last_of<'a>(raw: &'a Raw, kind: &str) -> Option<(&'a Src, usize)> {
     fn last<S>(docs: &[Doc<S>]) -> Option<(&Src, usize)> {
         let place = |d: &&Doc<S>| (d.src.file.to_string(), d.src.offset);
@@ -129,7 +129,7 @@ fn last_of<'a>(raw: &'a Raw, kind: &str) -> Option<(&'a Src, usize)> {
     }
 }
 
-/// Everything that meaning can say about `raw`.
+/// Builds the fleet from `raw` and runs all semantic checks.
 pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<TariffRow>) {
     sort(&mut raw.providers, "Provider", sink);
     sort(&mut raw.areas, "Area", sink);
@@ -169,7 +169,7 @@ fn names<S>(docs: &[Doc<S>]) -> impl Iterator<Item = String> {
     docs.iter().map(|d| d.name.value.clone())
 }
 
-/// Sorts by name and takes duplicates out, each a fault.
+/// Sorts by name, reporting and removing duplicates.
 fn sort<S>(docs: &mut Vec<Doc<S>>, kind: &str, sink: &mut Sink) {
     docs.sort_by(|a, b| {
         let key = |d: &Doc<S>| (d.name.value.clone(), d.src.file.to_string(), d.src.offset);
@@ -181,7 +181,7 @@ fn sort<S>(docs: &mut Vec<Doc<S>>, kind: &str, sink: &mut Sink) {
         match &first {
             Some((name, place)) if *name == d.name.value => {
                 let what = format!("{kind} `{name}` is declared twice, first at {place}");
-                sink.error(&d.src, d.name.line, "name", what, "keep one of the two or rename one");
+                sink.error(&d.src, d.name.line, "name", what, "remove or rename one of them");
                 false
             }
             _ => {
@@ -209,7 +209,7 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
     ];
     for (kind, count, most) in counts {
         if count > most {
-            let what = format!("{count} entries of {kind} are more than {most}");
+            let what = format!("{count} entries of {kind} exceed the limit of {most}");
             sink.whole(Severity::Error, last_of(raw, kind), "", what, "split the fleet");
         }
     }
@@ -227,16 +227,16 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
     }
 }
 
-/// A checked name; a stand-in and a fault where it is none.
+/// Validates a name. An invalid one is reported and replaced by a placeholder.
 fn name(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> Name {
     Name::new(&text.value).unwrap_or_else(|error| {
-        sink.error(src, text.line, key, format!("`{}` is no name", text.value), &format!("write {}", error.expected));
+        sink.error(src, text.line, key, format!("`{}` is not a valid name", text.value), &format!("write {}", error.expected));
         stand_in()
     })
 }
 
-/// Stands where a name could not be read; never leaves this room, because a fault stands beside it.
+/// The placeholder for an invalid name. It never leaves this crate, because an error is always reported with it.
 fn stand_in() -> Name {
-    // "x" satisfies every rule of `Name`; the loop-free fallback keeps this total without an unwrap.
+    // "x" satisfies every rule of `Name`, so this cannot fail.
     ["x", "0"].iter().find_map(|t| Name::new(t).ok()).unwrap_or_else(|| unreachable!("`x` is a name"))
 }

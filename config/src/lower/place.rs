@@ -1,4 +1,4 @@
-//! Providers, areas, regions, client groups, vantages and references: where things stand.
+//! Validates providers, areas, regions, client groups, vantages and references.
 
 use super::text::{country, host_port, unit};
 use super::{Built, Spot, Tables, name, stand_in};
@@ -11,7 +11,7 @@ use tidegate_domain::{
     RegionIx, RegionName, Vantage,
 };
 
-/// Safe utilisation where a region states none.
+/// Default safe utilisation of a region.
 const SAFE_UTILISATION: u64 = 8_000;
 
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
@@ -46,7 +46,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
     references(raw, built, sink);
 }
 
-/// A stand-in beside a fault; `ZZ` is reserved for users by ISO 3166 and no country.
+/// The placeholder for an invalid country. `ZZ` is a user-assigned ISO 3166 code.
 fn nowhere() -> Jurisdiction {
     Jurisdiction::new("ZZ").unwrap_or_else(|_| unreachable!("two upper-case letters"))
 }
@@ -59,14 +59,14 @@ fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Ar
     for (i, ring) in spec.value.iter().enumerate() {
         let mut found = Vec::new();
         if ring.is_empty() {
-            sink.error(src, spec.line, &format!("spec.rings[{i}]"), "the ring is empty", "name an area or remove it");
+            sink.error(src, spec.line, &format!("spec.rings[{i}]"), "the ring is empty", "add an area, or remove the ring");
         }
         for (j, entry) in ring.iter().enumerate() {
             let key = format!("spec.rings[{i}][{j}]");
             let Some(at) = tables.areas.at(entry, src, &key, sink) else { continue };
             if let Some(before) = seen.insert(at, i) {
-                let what = format!("`{}` stands in ring {before} already", entry.value);
-                sink.error(src, entry.line, &key, what, "keep its nearest ring only");
+                let what = format!("`{}` is already in ring {before}", entry.value);
+                sink.error(src, entry.line, &key, what, "keep it only in the nearest ring");
             } else {
                 found.push(AreaIx::from(at));
             }
@@ -75,8 +75,8 @@ fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Ar
         rings.push(found);
     }
     if seen.get(&own) != Some(&0) {
-        let what = format!("the first ring does not hold `{}` itself", doc.name.value);
-        sink.error(src, spec.line, "spec.rings", what, &format!("begin with a ring `[{}]`", doc.name.value));
+        let what = format!("the first ring does not contain `{}` itself", doc.name.value);
+        sink.error(src, spec.line, "spec.rings", what, &format!("start with the ring `[{}]`", doc.name.value));
     }
     Area { name: name(&doc.name, src, "name", sink), rings }
 }
@@ -85,7 +85,7 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut Built, sink: &mut 
     let (src, spec) = (&doc.src, &doc.spec);
     let full = RegionName::new(&doc.name.value);
     if let Err(error) = &full {
-        let what = format!("`{}` is no region", doc.name.value);
+        let what = format!("`{}` is not a valid region name", doc.name.value);
         sink.error(src, doc.name.line, "name", what, &format!("write {}", error.expected));
     }
     let provider = full.as_ref().ok().and_then(|n| {
@@ -101,8 +101,8 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut Built, sink: &mut 
     let safe_utilisation = safe.map_or(Bps::clamped(SAFE_UTILISATION), |text| {
         let read = unit(text, units::share, src, "spec.safeUtilisation", sink);
         if units::share(&text.value.0) == Ok(Bps::ZERO) {
-            let mend = "write a share above 0 %, 80 % by default";
-            sink.error(src, text.line, "spec.safeUtilisation", "0 % lets the region carry nothing", mend);
+            let mend = "write a share above 0 %; the default is 80 %";
+            sink.error(src, text.line, "spec.safeUtilisation", "with 0 % the region could serve no traffic", mend);
         }
         read
     });
@@ -119,7 +119,7 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut Built, sink: &mut 
     }
 }
 
-/// Capacity and cost: both where traffic may be, neither where it may not.
+/// Parses capacity and cost, which are required for serving regions and forbidden for vantage-only ones.
 fn economics(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) {
     let (src, spec) = (&doc.src, &doc.spec);
     let capacity = spec.capacity.as_ref().map(|t| (t.line, unit(t, units::load, src, "spec.capacity", sink)));
@@ -131,10 +131,10 @@ fn economics(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) 
     for (key, line) in stated {
         match (line, spec.vantage_only) {
             (Some(line), true) => {
-                sink.error(src, line, key, "a place for vantages only carries nothing", "remove the key");
+                sink.error(src, line, key, "a vantage-only region serves no traffic", "remove the key");
             }
             (None, false) => {
-                let mend = "state it, or `vantageOnly: true` for a place that serves nothing";
+                let mend = "set it, or set `vantageOnly: true` for a region that serves no traffic";
                 sink.error(src, doc.name.line, key, "missing", mend);
             }
             _ => {}
@@ -143,8 +143,8 @@ fn economics(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) 
     if let (Some(text), false) = (&spec.capacity, spec.vantage_only)
         && units::load(&text.value.0) == Ok(MilliRps(0))
     {
-        let mend = "state what the region carries, or `vantageOnly: true`";
-        sink.error(src, text.line, "spec.capacity", "a capacity of 0 carries nothing", mend);
+        let mend = "set the region's capacity, or `vantageOnly: true`";
+        sink.error(src, text.line, "spec.capacity", "a region with a capacity of 0 can serve no traffic", mend);
     }
     (capacity.map_or(MilliRps(0), |c| c.1), cost.unwrap_or_default())
 }
@@ -157,12 +157,12 @@ fn vantages(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
         built.doubtful |= region.is_none();
         let address = &spec.gossip;
         if !address.value.parse::<std::net::SocketAddr>().is_ok_and(|a| a.port() > 0) {
-            let what = format!("`{}` is no address", address.value);
+            let what = format!("`{}` is not a valid address", address.value);
             sink.error(src, address.line, "spec.gossip", what, "write `ip:port` with a port above 0");
         }
         if let Some(other) = gossip.insert(&address.value, doc) {
-            let what = format!("vantage `{}` gossips at the same address", other.name.value);
-            sink.error(src, address.line, "spec.gossip", what, "give each vantage an address of its own");
+            let what = format!("vantage `{}` has the same gossip address", other.name.value);
+            sink.error(src, address.line, "spec.gossip", what, "give each vantage a unique address");
         }
         built.fleet.vantages.push(Vantage {
             name: name(&doc.name, src, "name", sink),
@@ -176,7 +176,7 @@ fn references(raw: &Raw, built: &mut Built, sink: &mut Sink) {
     for doc in &raw.references {
         let (src, spec) = (&doc.src, &doc.spec);
         if host_port(&spec.address.value).is_none() {
-            let what = format!("`{}` is no address", spec.address.value);
+            let what = format!("`{}` is not a valid address", spec.address.value);
             sink.error(src, spec.address.line, "spec.address", what, "write `host:port` with a port above 0");
         }
         built.fleet.references.push(Reference {

@@ -1,10 +1,10 @@
-//! Policy documents: which Rego texts narrow the classes. The texts are handed on; nothing is evaluated here.
+//! Resolves the Rego files that Policy documents name. Nothing is evaluated here.
 
 use crate::fault::{Sink, Src};
 use crate::raw::{At, Raw};
 use std::collections::BTreeSet;
 
-/// The texts, as (path, text), sorted by path.
+/// Policy and test files as (path, text), sorted by path.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Policy {
     pub(crate) files: Vec<(String, String)>,
@@ -17,8 +17,8 @@ pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Policy {
     for doc in &raw.policies {
         let files = &doc.spec.files;
         if files.value.is_empty() {
-            let mend = "name a Rego file, or remove the document to use the shipped policy";
-            sink.error(&doc.src, files.line, "spec.files", "a policy without a file", mend);
+            let mend = "list a Rego file, or remove the document to use the built-in policy";
+            sink.error(&doc.src, files.line, "spec.files", "the policy has no files", mend);
         }
         take(&files.value, "spec.files", &doc.src, raw, &mut used, &mut policy.files, sink);
         take(&doc.spec.tests, "spec.tests", &doc.src, raw, &mut used, &mut policy.tests, sink);
@@ -26,8 +26,8 @@ pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Policy {
     for path in raw.texts.keys().filter(|p| !used.contains(*p)) {
         if !raw.misses("Policy") {
             let src = Src { file: path.as_str().into(), offset: 0 };
-            let mend = "name it under `spec.files` or `spec.tests` of a document of kind Policy, or remove it";
-            sink.warn(&src, 0, "", "no policy names this file", mend);
+            let mend = "list it under `spec.files` or `spec.tests` of a Policy document, or remove it";
+            sink.warn(&src, 0, "", "no Policy lists this file", mend);
         }
     }
     if raw.policies.is_empty() && !raw.misses("Policy") {
@@ -50,12 +50,12 @@ fn take(
     for (i, path) in paths.iter().enumerate() {
         let key = format!("{key}[{i}]");
         if !used.insert(path.value.clone()) {
-            sink.error(src, path.line, &key, format!("`{}` is named twice", path.value), "name it once");
+            sink.error(src, path.line, &key, format!("`{}` is listed twice", path.value), "list it once");
         } else if let Some(text) = raw.texts.get(&path.value) {
             into.push((path.value.clone(), text.clone()));
         } else {
             let what = format!("there is no file `{}`", path.value);
-            let mend = "write the path of a .rego file, relative to and inside the configuration's directory";
+            let mend = "write the relative path of a .rego file inside the configuration directory";
             sink.error(src, path.line, &key, what, mend);
         }
     }

@@ -1,4 +1,4 @@
-//! Safety rules: what is absent keeps the domain's default.
+//! Validates the safety rules. Omitted keys keep the domain's defaults.
 
 use super::text::unit;
 use crate::fault::{Sink, Src};
@@ -9,7 +9,7 @@ use tidegate_domain::{Bps, FreezeWindow, Millis, Rules};
 pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Rules {
     let mut rules = Rules::default();
     for doc in raw.rules.iter().skip(1) {
-        let what = format!("a fleet has one set of rules; `{}` is another", doc.name.value);
+        let what = format!("a fleet can have only one document of kind Rules; `{}` is a second one", doc.name.value);
         sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
     }
     if let Some(doc) = raw.rules.first() {
@@ -22,7 +22,7 @@ fn apply(spec: &RulesSpec, src: &Src, rules: &mut Rules, sink: &mut Sink) {
     if let Some(at) = &spec.min_regions_on {
         rules.min_regions_on = at.value;
         if at.value == 0 {
-            let what = "with 0 a rule could leave a class nowhere";
+            let what = "with 0, a class could be left without any region";
             sink.error(src, at.line, "spec.minRegionsOn", what, "write 1 or more");
         }
     }
@@ -30,7 +30,7 @@ fn apply(spec: &RulesSpec, src: &Src, rules: &mut Rules, sink: &mut Sink) {
         if let Some(text) = text {
             *into = unit(text, units::duration, src, key, sink);
             if !zero && units::duration(&text.value.0) == Ok(Millis(0)) {
-                sink.error(src, text.line, key, "a time of 0 disables the rule", "write a time above 0");
+                sink.error(src, text.line, key, "a duration of 0 would disable the rule", "write a duration above 0");
             }
         }
     };
@@ -57,11 +57,11 @@ fn apply(spec: &RulesSpec, src: &Src, rules: &mut Rules, sink: &mut Sink) {
         let read = units::moment(&window.from.value.0).is_ok() && units::moment(&window.until.value.0).is_ok();
         if read && until <= from {
             let what = "the window ends before it begins";
-            sink.error(src, window.until.line, &format!("{key}.until"), what, "exchange `from` and `until`");
+            sink.error(src, window.until.line, &format!("{key}.until"), what, "swap `from` and `until`");
         }
         if window.reason.value.trim().is_empty() {
             let what = "a freeze needs a reason";
-            sink.error(src, window.reason.line, &format!("{key}.reason"), what, "say why nothing may move");
+            sink.error(src, window.reason.line, &format!("{key}.reason"), what, "describe why moves are frozen");
         }
         rules.freeze.push(FreezeWindow { from, until, reason: window.reason.value.clone() });
     }

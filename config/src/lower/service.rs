@@ -15,7 +15,7 @@ use tidegate_domain::{
     PicoDollars, RegionIx, Route, Service, ServiceIx,
 };
 
-/// Most retries of one request. The retry budget bounds them all together; this bounds how long one client may wait.
+/// Maximum retries per request. The retry budget limits retries overall; this limits one client's wait.
 const RETRIES_MAX: u8 = 8;
 
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
@@ -34,8 +34,8 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
             None if raw.misses("Placement") || raw.placements.iter().any(|p| placed(&p.name.value)) => {}
             None => {
                 let line = spec.endpoints.as_ref().map_or(doc.name.line, |listed| listed.line);
-                let fix = "add where it runs, or a Placement for each class";
-                sink.error(src, line, "spec.endpoints", "a service without an endpoint", fix);
+                let fix = "add endpoints, or a Placement for each class";
+                sink.error(src, line, "spec.endpoints", "the service has no endpoints", fix);
             }
         }
         built.fleet.services.push(Service {
@@ -53,8 +53,8 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
 fn listener(doc: &Doc<ServiceSpec>, built: &mut Built, sink: &mut Sink) -> Listener {
     let (src, spec) = (&doc.src, &doc.spec.listener);
     if spec.address.value.parse::<std::net::IpAddr>().is_err() {
-        let what = format!("`{}` is no IP address", spec.address.value);
-        sink.error(src, spec.address.line, "spec.listener.address", what, "write one, `0.0.0.0` for all interfaces");
+        let what = format!("`{}` is not an IP address", spec.address.value);
+        sink.error(src, spec.address.line, "spec.listener.address", what, "write an IP address, or `0.0.0.0` for all interfaces");
     }
     port(&spec.port, src, "spec.listener.port", sink);
     let key = "spec.listener".to_owned();
@@ -67,23 +67,23 @@ fn listener(doc: &Doc<ServiceSpec>, built: &mut Built, sink: &mut Sink) -> Liste
 
 fn port(port: &At<u16>, src: &Src, key: &str, sink: &mut Sink) {
     if port.value == 0 {
-        sink.error(src, port.line, key, "0 is no port", "write a port from 1 to 65535");
+        sink.error(src, port.line, key, "0 is not a valid port", "write a port from 1 to 65535");
     }
 }
 
 fn domains(domains: &At<Vec<At<String>>>, src: &Src, sink: &mut Sink) {
     if domains.value.is_empty() {
-        let mend = "name at least one host, or `*` for all";
-        sink.error(src, domains.line, "spec.domains", "a service without a domain gets no request", mend);
+        let mend = "list at least one host, or `*` for all";
+        sink.error(src, domains.line, "spec.domains", "a service without a domain gets no requests", mend);
     }
     let mut seen = BTreeSet::new();
     for (i, domain) in domains.value.iter().enumerate() {
         let key = format!("spec.domains[{i}]");
         if !is_domain(&domain.value) {
-            let what = format!("`{}` is no domain", domain.value);
-            sink.error(src, domain.line, &key, what, "write a host name in lower case, `*.` and a name, or `*`");
+            let what = format!("`{}` is not a valid domain", domain.value);
+            sink.error(src, domain.line, &key, what, "write a lower-case host name, `*.NAME` or `*`");
         } else if !seen.insert(&domain.value) {
-            sink.error(src, domain.line, &key, format!("`{}` stands twice", domain.value), "keep one of the two");
+            sink.error(src, domain.line, &key, format!("`{}` is listed twice", domain.value), "remove one of them");
         }
     }
 }
@@ -97,21 +97,21 @@ fn routes(specs: &At<Vec<RouteSpec>>, src: &Src, sink: &mut Sink) -> Vec<Route> 
         let key = |k: &str| format!("spec.routes[{i}].{k}");
         let (prefix, line) = (&spec.prefix.value, spec.prefix.line);
         if !prefix.starts_with('/') || prefix.contains(|c: char| c.is_whitespace() || c.is_control()) {
-            let what = format!("`{prefix}` is no path prefix");
-            sink.error(src, line, &key("prefix"), what, "begin with `/` and use no blanks");
+            let what = format!("`{prefix}` is not a valid path prefix");
+            sink.error(src, line, &key("prefix"), what, "start with `/` and use no whitespace");
         } else if let Some(before) = routes.iter().find(|r| prefix.starts_with(&r.prefix)) {
-            let what = format!("unreachable: `{}` above takes every such request", before.prefix);
-            sink.error(src, line, &key("prefix"), what, "put the more special prefix first");
+            let what = format!("unreachable: the earlier prefix `{}` matches all such requests", before.prefix);
+            sink.error(src, line, &key("prefix"), what, "put the more specific prefix first");
         }
         let timeout = unit(&spec.timeout, units::duration_or_none, src, &key("timeout"), sink);
         let per_try = unit(&spec.per_try_timeout, units::duration_or_none, src, &key("perTryTimeout"), sink);
         if timeout.0 > 0 && per_try > timeout {
-            let what = format!("one try ({per_try}) may not outlast the whole request ({timeout})");
+            let what = format!("the per-try timeout ({per_try}) exceeds the request timeout ({timeout})");
             sink.error(src, spec.per_try_timeout.line, &key("perTryTimeout"), what, "lower it to `timeout` or less");
         }
         if spec.retries.value > RETRIES_MAX {
             let mend = format!("write at most {RETRIES_MAX}");
-            sink.error(src, spec.retries.line, &key("retries"), "so many retries turn trouble into a storm", &mend);
+            sink.error(src, spec.retries.line, &key("retries"), "this many retries can cause a retry storm", &mend);
         }
         let prefix = prefix.clone();
         routes.push(Route { prefix, timeout, per_try_timeout: per_try, retries: spec.retries.value });
@@ -119,30 +119,30 @@ fn routes(specs: &At<Vec<RouteSpec>>, src: &Src, sink: &mut Sink) -> Vec<Route> 
     routes
 }
 
-/// The bounds that probers keep: a check outside them makes each refuse the whole list of targets.
+/// Enforces the probers' limits. One check outside them would make every prober reject its whole target list.
 fn times(spec: &HealthCheckSpec, interval: Millis, timeout: Millis, src: &Src, sink: &mut Sink) {
     let (every, longest) = (&spec.interval, &spec.timeout);
     let stated = |text: &At<DurationText>| units::duration(&text.value.0);
     if stated(every).is_ok_and(|t| t < Check::INTERVAL_MIN) {
         let mend = format!("write {} or more", Check::INTERVAL_MIN);
-        sink.error(src, every.line, "spec.healthCheck.interval", format!("{interval} is a storm of probes"), &mend);
+        sink.error(src, every.line, "spec.healthCheck.interval", format!("an interval of {interval} would flood the endpoint with probes"), &mend);
     } else if interval > Check::INTERVAL_MAX {
         let mend = format!("write {} or less", Check::INTERVAL_MAX);
-        let what = format!("no outage is seen within {interval}");
+        let what = format!("an interval of {interval} is too long to detect an outage");
         sink.error(src, every.line, "spec.healthCheck.interval", what, &mend);
     }
     let key = "spec.healthCheck.timeout";
     if stated(longest) == Ok(Millis(0)) {
-        sink.error(src, longest.line, key, "a time-out of 0 fails every probe", "write a time above 0");
+        sink.error(src, longest.line, key, "a timeout of 0 fails every probe", "write a duration above 0");
     } else if stated(longest).is_ok_and(|t| t < Check::TIMEOUT_MIN) {
         let mend = format!("write {} or more", Check::TIMEOUT_MIN);
         sink.error(src, longest.line, key, format!("{timeout} is too short for any network"), &mend);
     } else if timeout > Check::TIMEOUT_MAX {
         let mend = format!("write {} or less", Check::TIMEOUT_MAX);
-        sink.error(src, longest.line, key, format!("a probe that may take {timeout} finds nothing in time"), &mend);
+        sink.error(src, longest.line, key, format!("a timeout of {timeout} is too long to detect an outage"), &mend);
     } else if timeout.0 > interval.0.saturating_mul(2) && interval >= Check::INTERVAL_MIN {
         let what = format!("{timeout} is more than twice the interval of {interval}: probes would pile up");
-        sink.error(src, longest.line, key, what, "lower the time-out or raise the interval");
+        sink.error(src, longest.line, key, what, "lower the timeout or raise the interval");
     }
 }
 
@@ -154,17 +154,17 @@ fn http(spec: &HttpSpec, src: &Src, sink: &mut Sink) -> CheckKind {
 
 pub(super) fn path(path: &At<String>, key: &str, src: &Src, sink: &mut Sink) {
     if !path.value.starts_with('/') {
-        sink.error(src, path.line, key, format!("`{}` is no path", path.value), "begin with `/`");
+        sink.error(src, path.line, key, format!("`{}` is not a valid path", path.value), "start with `/`");
     } else if !Check::is_sendable(&path.value) {
-        let what = format!("`{}` has a space or a character that no request line may hold", path.value);
-        sink.error(src, path.line, key, what, "write it percent-encoded, as in `%20`");
+        let what = format!("`{}` contains a space or another character that is not allowed in an HTTP request line", path.value);
+        sink.error(src, path.line, key, what, "write it percent-encoded, such as `%20`");
     }
 }
 
 fn grpc(spec: &GrpcSpec, src: &Src, sink: &mut Sink) -> CheckKind {
     if let Some(service) = spec.service.as_ref().filter(|s| !Check::is_sendable(&s.value)) {
-        let what = format!("`{}` is no gRPC service", service.value);
-        let mend = "write its full name, as in `payroll.v1.Payroll`";
+        let what = format!("`{}` is not a valid gRPC service name", service.value);
+        let mend = "write its full name, such as `payroll.v1.Payroll`";
         sink.error(src, service.line, "spec.healthCheck.grpc.service", what, mend);
     }
     let host = host(spec.host.as_ref(), "spec.healthCheck.grpc.host", src, sink);
@@ -177,7 +177,7 @@ fn grpc(spec: &GrpcSpec, src: &Src, sink: &mut Sink) -> CheckKind {
 
 pub(super) fn host(stated: Option<&At<String>>, key: &str, src: &Src, sink: &mut Sink) -> Option<String> {
     if let Some(host) = stated.filter(|h| !is_host(&h.value)) {
-        let what = format!("`{}` is no host", host.value);
+        let what = format!("`{}` is not a valid host", host.value);
         sink.error(src, host.line, key, what, "write a host name or an IP address");
     }
     stated.map(|host| host.value.clone())
@@ -190,7 +190,7 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> Check {
     times(spec, interval, timeout, src, sink);
     for (count, k) in [(&spec.unhealthy_after, "unhealthyAfter"), (&spec.healthy_after, "healthyAfter")] {
         if count.value == 0 {
-            sink.error(src, count.line, &key(k), "0 results in a row decide nothing", "write 1 or more");
+            sink.error(src, count.line, &key(k), "the count must not be 0", "write 1 or more");
         }
     }
     let kind = match (&spec.tcp, &spec.http, &spec.grpc) {
@@ -198,7 +198,7 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> Check {
         (None, Some(spec), None) => http(&spec.value, src, sink),
         (None, None, Some(spec)) => grpc(&spec.value, src, sink),
         (None, None, None) => {
-            let what = "it says neither `tcp` nor `http` nor `grpc`";
+            let what = "none of `tcp`, `http` or `grpc` is set";
             let mend = "add `tcp: {}`, `http:` with a path or `grpc: {}`";
             sink.error(src, spec.interval.line, "spec.healthCheck", what, mend);
             CheckKind::Tcp
@@ -209,7 +209,7 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> Check {
             let grpc = grpc.as_ref().map(|grpc| (grpc.line, "grpc"));
             let stated: Vec<(usize, &str)> = [tcp, http, grpc].into_iter().flatten().collect();
             let words: Vec<String> = stated.iter().map(|(_, word)| format!("`{word}`")).collect();
-            let what = format!("{} are stated", words.join(" and "));
+            let what = format!("{} are set together", words.join(" and "));
             let (line, word) = stated.last().copied().unwrap_or((spec.interval.line, "tcp"));
             sink.error(src, line, &key(word), what, "keep one of them");
             CheckKind::Tcp
@@ -229,7 +229,7 @@ fn classes(
 ) -> Vec<ClassIx> {
     let (src, specs) = (&doc.src, &doc.spec.classes);
     if specs.value.is_empty() {
-        let mend = "add one; `permitted: [anywhere]` where no law binds it";
+        let mend = "add one, with `permitted: [anywhere]` if it has no residency requirement";
         sink.error(src, specs.line, "spec.classes", "a service needs a residency class", mend);
     }
     let mut found = Vec::new();
@@ -237,8 +237,8 @@ fn classes(
     for (i, spec) in specs.value.iter().enumerate() {
         let key = format!("spec.classes[{i}]");
         if !names.insert(&spec.name.value) {
-            let what = format!("class `{}` stands twice", spec.name.value);
-            sink.error(src, spec.name.line, &format!("{key}.name"), what, "rename one of the two");
+            let what = format!("class `{}` is declared twice", spec.name.value);
+            sink.error(src, spec.name.line, &format!("{key}.name"), what, "rename one of them");
         }
         let class = class(spec, doc, service, &key, tables, built, sink);
         found.push(ClassIx::from(built.fleet.classes.len()));
@@ -249,7 +249,7 @@ fn classes(
     found
 }
 
-/// The line of each key that a later check may point at.
+/// Lines of the keys that later checks may report.
 fn class_lines(spec: &ClassSpec) -> Vec<(String, usize)> {
     let mut lines = vec![(".permitted".to_owned(), spec.permitted.line), (".match".to_owned(), spec.matched_by.line)];
     lines.extend(spec.matched_by.value.host.as_ref().map(|h| (".match.host".to_owned(), h.line)));
@@ -273,12 +273,12 @@ fn class(
     let client_can_set = match (&spec.client_can_set, &spec.matched_by.value.header) {
         (Some(stated), _) => stated.value,
         (None, Some(header)) => {
-            let mend = "state `clientCanSet: false` only if something before the edge sets or strips the header";
-            let what = "not stated for a class that a header selects";
+            let mend = "set `clientCanSet`; use false only if something in front of the edge sets or strips the header";
+            let what = "required for a class selected by a header";
             sink.error(src, header.name.line, &format!("{key}.clientCanSet"), what, mend);
             true
         }
-        // A client always chooses the host it asks for.
+        // A client can always choose the host.
         (None, None) => true,
     };
     let mut demand = Vec::new();
@@ -294,7 +294,7 @@ fn class(
     let share = spec.provider_share_max.as_ref();
     let share_key = format!("{key}.providerShareMax");
     if let Some(text) = share.filter(|t| units::share(&t.value.0) == Ok(Bps::ZERO)) {
-        sink.error(src, text.line, &share_key, "with 0 % no provider may carry it", "write a share above 0 %");
+        sink.error(src, text.line, &share_key, "with 0 % no provider could serve the class", "write a share above 0 %");
     }
     let cost = spec.migration_cost.as_ref();
     Class {
@@ -314,14 +314,14 @@ fn class(
 fn permitted(list: &At<Vec<At<String>>>, src: &Src, key: &str, built: &mut Built, sink: &mut Sink) -> Permitted {
     if let Some(word) = list.value.iter().find(|w| w.value == "anywhere") {
         if list.value.len() > 1 {
-            let what = "`anywhere` stands beside countries";
-            sink.error(src, word.line, key, what, "keep the countries, or `anywhere` alone");
+            let what = "`anywhere` cannot be combined with countries";
+            sink.error(src, word.line, key, what, "keep either the countries or `anywhere`");
         }
         return Permitted::Anywhere;
     }
     if list.value.is_empty() {
-        let mend = "name countries, `[DE, NL]`, or `[anywhere]`";
-        sink.error(src, list.line, key, "an empty set permits no place at all", mend);
+        let mend = "list countries, such as `[DE, NL]`, or write `[anywhere]`";
+        sink.error(src, list.line, key, "an empty set permits no region", mend);
         built.doubtful = true;
     }
     let mut set = BTreeSet::new();
@@ -341,13 +341,13 @@ fn matched_by(spec: &At<MatchSpec>, doc: &Doc<ServiceSpec>, key: &str, sink: &mu
     match (&spec.value.header, &spec.value.host) {
         (Some(header), None) => {
             if !Check::is_header(&header.name.value) {
-                let what = format!("`{}` is no header name", header.name.value);
-                sink.error(src, header.name.line, &format!("{key}.header.name"), what, "write a token in lower case");
+                let what = format!("`{}` is not a valid header name", header.name.value);
+                sink.error(src, header.name.line, &format!("{key}.header.name"), what, "write an HTTP token in lower case");
             }
             let value = &header.value;
             if value.value.is_empty() || value.value.trim() != value.value || value.value.chars().any(char::is_control)
             {
-                let what = "the value is empty or has blanks at its ends";
+                let what = "the value is empty, or has surrounding whitespace or control characters";
                 sink.error(src, value.line, &format!("{key}.header.value"), what, "write the exact value");
             }
             ClassMatch::Header { name: header.name.value.clone(), value: value.value.clone() }
@@ -355,7 +355,7 @@ fn matched_by(spec: &At<MatchSpec>, doc: &Doc<ServiceSpec>, key: &str, sink: &mu
         (None, Some(host)) => {
             let covered = doc.spec.domains.value.iter().any(|d| covers(&d.value, &host.value));
             if !is_host(&host.value) {
-                let what = format!("`{}` is no single host", host.value);
+                let what = format!("`{}` is not a single host", host.value);
                 sink.error(src, host.line, &format!("{key}.host"), what, "write one host name, without `*`");
             } else if !covered {
                 let what = format!("unreachable: `{}` is outside the service's domains", host.value);
@@ -364,8 +364,8 @@ fn matched_by(spec: &At<MatchSpec>, doc: &Doc<ServiceSpec>, key: &str, sink: &mu
             ClassMatch::Host(host.value.clone())
         }
         (header, _) => {
-            let what = if header.is_some() { "both `header` and `host` are stated" } else { "it says nothing" };
-            sink.error(src, spec.line, &key, what, "state `header` or `host`, one of the two");
+            let what = if header.is_some() { "both `header` and `host` are set" } else { "the match is empty" };
+            sink.error(src, spec.line, &key, what, "set exactly one of `header` and `host`");
             ClassMatch::Host(String::new())
         }
     }
@@ -399,7 +399,7 @@ fn endpoints(
         let region = tables.regions.at(&spec.region, src, &format!("{key}.region"), sink);
         built.doubtful |= region.is_none();
         if !is_host(&spec.host.value) {
-            let what = format!("`{}` is no host", spec.host.value);
+            let what = format!("`{}` is not a valid host", spec.host.value);
             sink.error(src, spec.host.line, &format!("{key}.host"), what, "write an IP address or a host name");
         }
         port(&spec.port, src, &format!("{key}.port"), sink);
@@ -410,7 +410,8 @@ fn endpoints(
         });
         *nth += 1;
         let name = name(&text, src, &format!("{key}.name"), sink);
-        // Left out where its region is not known: a fault stands already, and no conclusion should rest on it.
+        // Skip an endpoint whose region is unknown. That error is already reported, and later checks must not rely on
+        // it.
         let Some(region) = region.map(RegionIx::from) else { continue };
         let endpoint = Endpoint { name, service, region, host: spec.host.value.clone(), port: spec.port.value };
         let mut subs = vec![
@@ -424,12 +425,12 @@ fn endpoints(
     let all = built.fleet.targets();
     if all <= Check::TARGETS_MAX && all + own.len() > Check::TARGETS_MAX {
         let what = format!(
-            "a prober takes at most {} endpoints of all services and providers' APIs together",
+            "a prober supports at most {} targets, counting all services' endpoints and provider APIs",
             Check::TARGETS_MAX
         );
-        sink.error(src, specs.line, "spec.endpoints", what, "put what is behind a balancer there as one endpoint");
+        sink.error(src, specs.line, "spec.endpoints", what, "declare each load balancer as one endpoint instead of the hosts behind it");
     }
-    // By region, then name: the order of the file does not reach the target indexes.
+    // Sort by region and name, so that file order does not affect target indexes.
     own.sort_by(|a, b| (a.0.region, &a.0.name, &a.0.host).cmp(&(b.0.region, &b.0.name, &b.0.host)));
     for (endpoint, spot) in own {
         built.fleet.endpoints.push(endpoint);

@@ -1,4 +1,5 @@
-//! Tariffs: the shipped table, and a fleet's own rows over it. Sources and dates are for people and no part of the revision.
+//! Merges the built-in tariff table with a fleet's own rows. Sources and dates are informational and not part of the
+//! revision.
 
 use super::Tables;
 use super::economics::Spec;
@@ -7,12 +8,12 @@ use crate::raw::{Doc, EconomicsSpec, Raw, RowSpec, TariffSpec};
 use crate::{parse, units};
 use tidegate_domain::{PicoDollars, Tariff, Tier, Wall};
 
-/// INVARIANT: the prices of an edition never change, or servers of two versions would read two fleets from the same files
-/// (`revisions_stay_what_they_were`).
+/// INVARIANT: an edition's prices never change, or two server versions would derive different fleets from the same
+/// files (`revisions_stay_what_they_were`).
 pub(super) const EDITION: &str = "2026-12";
 const TABLE: &str = include_str!("../../defaults/tariffs-2026-12.yaml");
 
-/// Key and unit, in the order of [`stated`].
+/// Key and unit of each item, in the order of [`stated`].
 const ITEMS: [(&str, &str); 8] = [
     ("internet", "GB"),
     ("sameArea", "GB"),
@@ -24,26 +25,25 @@ const ITEMS: [(&str, &str); 8] = [
     ("snapshot", "GB-month"),
 ];
 
-/// One price of a provider, and where it comes from.
+/// One price of a provider, with its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TariffRow {
-    /// Whose.
     pub provider: String,
     /// Its key in a document of kind `Tariff`.
     pub item: &'static str,
-    /// What the price is of.
+    /// The unit being priced.
     pub unit: &'static str,
-    /// The first from 0; only `internet` has more.
+    /// Price tiers, starting at 0. Only `internet` has more than one.
     pub tiers: Vec<Tier>,
-    /// A page or a contract.
+    /// The price list or contract that the price comes from.
     pub source: String,
-    /// When it was taken from there.
+    /// When the price was looked up.
     pub date: Wall,
-    /// It was not compared with the provider's own word.
+    /// The price was not checked against the provider's own price list.
     pub unverified: bool,
 }
 
-/// Every row of the shipped table, `config/defaults`.
+/// Every row of the built-in table in `config/defaults`.
 #[must_use]
 pub fn shipped_tariffs() -> Vec<TariffRow> {
     let mut sink = Sink::default();
@@ -64,7 +64,7 @@ pub(super) fn lower(
 ) -> (Vec<Tariff>, Vec<TariffRow>) {
     let edition = &doc.spec.tariffs;
     if ![EDITION, "none"].contains(&edition.value.as_str()) {
-        let (what, mend) = (format!("no table `{}` is shipped", edition.value), format!("write `{EDITION}` or `none`"));
+        let (what, mend) = (format!("there is no built-in table `{}`", edition.value), format!("write `{EDITION}` or `none`"));
         Spec(&doc.src, sink).error(edition, "tariffs", &what, &mend);
     }
     let table = if edition.value == EDITION { shipped(sink) } else { Vec::new() };
@@ -104,7 +104,7 @@ fn stated(spec: &TariffSpec) -> [Option<&RowSpec>; 8] {
     [internet, same_area, other_area, nat, nat_gateway, dns, address, snapshot].map(Option::as_ref)
 }
 
-/// Each item from the first of `docs` that states it.
+/// Takes each item from the first of `docs` that sets it.
 fn rows(docs: &[&Doc<TariffSpec>], sink: &mut Sink) -> [Option<TariffRow>; 8] {
     std::array::from_fn(|at| {
         let (doc, raw) = docs.iter().find_map(|doc| Some((doc, stated(&doc.spec)[at]?)))?;
@@ -114,15 +114,15 @@ fn rows(docs: &[&Doc<TariffSpec>], sink: &mut Sink) -> [Option<TariffRow>; 8] {
         for (i, tier) in raw.tiers.iter().enumerate() {
             let key = format!("{item}.tiers[{i}]");
             if item != "internet" {
-                spec.error(&tier.from, &key, "only `internet` has tiers", "write the price that your volume comes to");
+                spec.error(&tier.from, &key, "only `internet` has tiers", "write the effective price for your volume");
             } else if units::gigabytes(&tier.from.value.0).is_ok_and(|from| from <= tiers[i].from_gb) {
-                spec.error(&tier.from, &key, "it does not begin above the one before", "write tiers by rising volume");
+                spec.error(&tier.from, &key, "the tier does not start above the previous one", "list tiers by increasing volume");
             }
             let from_gb = spec.read(&tier.from, units::gigabytes, &format!("{key}.from"));
             tiers.push(Tier { from_gb, per_gb: spec.read(&tier.price, units::money, &format!("{key}.price")) });
         }
         if raw.source.value.trim().is_empty() {
-            spec.error(&raw.source, &format!("{item}.source"), "it is empty", "name the page or the contract");
+            spec.error(&raw.source, &format!("{item}.source"), "it is empty", "name the price list or the contract");
         }
         let (provider, source) = (doc.name.value.clone(), raw.source.value.clone());
         let date = spec.read(&raw.date, units::day, &format!("{item}.date"));

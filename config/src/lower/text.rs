@@ -1,4 +1,4 @@
-//! Values in human units and addresses → domain values, each wrong one a fault with its mend and a stand-in.
+//! Parses values with units, countries and addresses, reporting invalid ones with a hint.
 
 use super::countries::{instead, is_country};
 use crate::fault::{Sink, Src};
@@ -6,7 +6,7 @@ use crate::raw::At;
 use crate::units::Expected;
 use tidegate_domain::Jurisdiction;
 
-/// Reads `value` by `parse`; a fault and `T::default()` where it is wrong.
+/// Parses `value` with `parse`. An invalid value is reported and replaced by `T::default()`.
 pub(crate) fn unit<T: Default, R: AsRef<str>>(
     value: &At<R>,
     parse: fn(&str) -> Result<T, Expected>,
@@ -16,7 +16,7 @@ pub(crate) fn unit<T: Default, R: AsRef<str>>(
 ) -> T {
     let text = value.value.as_ref();
     parse(text).unwrap_or_else(|expected| {
-        sink.error(src, value.line, key, format!("`{text}` cannot be read"), &format!("write {expected}"));
+        sink.error(src, value.line, key, format!("cannot parse `{text}`"), &format!("write {expected}"));
         T::default()
     })
 }
@@ -32,11 +32,11 @@ macro_rules! as_text {
 }
 as_text! { DurationText TimeoutText ShareText LoadText MoneyText MomentText SizeText StartRateText PowerText CarbonText DayText }
 
-/// A country; a fault where it is none.
+/// Parses a country code, reporting an invalid one.
 pub(crate) fn country(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> Option<Jurisdiction> {
     let read = Jurisdiction::new(&text.value).ok().filter(|_| is_country(&text.value));
     if read.is_none() {
-        sink.error(src, text.line, key, format!("`{}` is no country", text.value), &instead(&text.value));
+        sink.error(src, text.line, key, format!("`{}` is not a country code", text.value), &instead(&text.value));
     }
     read
 }
@@ -52,7 +52,7 @@ pub(crate) fn is_host(text: &str) -> bool {
             && !l.ends_with('-')
             && l.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
     };
-    // A last label of digits alone is a mistyped IP address, not a name.
+    // An all-digit last label indicates a mistyped IP address.
     let numeric = text.rsplit('.').next().is_some_and(|l| l.bytes().all(|b| b.is_ascii_digit()));
     text.len() <= 253 && text.split('.').all(label) && !numeric
 }
@@ -65,7 +65,7 @@ pub(crate) fn host_port(text: &str) -> Option<(&str, u16)> {
     is_host(host).then_some((host, port))
 }
 
-/// Whether `text` is a domain as a service may own it: a host name in lower case, `*` or `*.` and a name.
+/// Whether `text` is a valid service domain: a lower-case host name, `*`, or `*.` followed by a name.
 pub(crate) fn is_domain(text: &str) -> bool {
     let name = text.strip_prefix("*.").unwrap_or(text);
     text == "*" || (is_host(name) && !text.bytes().any(|b| b.is_ascii_uppercase()))

@@ -1,4 +1,4 @@
-//! The second probe of a service: what people do, beside its health check.
+//! Validates a service's user-path probe, a realistic request sent in addition to the health check.
 
 use super::Built;
 use super::api::time;
@@ -8,12 +8,12 @@ use crate::raw::{HeaderSpec, Raw, UserPathSpec};
 use std::collections::BTreeSet;
 use tidegate_domain::{Check, CheckKind, ClassMatch, Millis, ServiceIx, UserPath};
 
-/// It costs an endpoint more than a health check does, and what follows is no haste.
+/// Longer than for health checks, because the probe is more expensive and the reaction is not urgent.
 const INTERVAL: Millis = Millis(2_000);
 const TIMEOUT: Millis = Millis(1_000);
 const KEY: &str = "spec.healthCheck.userPath";
 
-/// `health` is the check that it stands beside.
+/// `health` is the service's health check, which supplies the defaults.
 pub(super) fn lower(spec: &UserPathSpec, health: &CheckKind, src: &Src, sink: &mut Sink) -> UserPath {
     let UserPathSpec { path: page, tls, host: named, header: more, interval, timeout } = spec;
     let (usual_tls, usual_host) = match health {
@@ -26,11 +26,11 @@ pub(super) fn lower(spec: &UserPathSpec, health: &CheckKind, src: &Src, sink: &m
     let every = time(interval.as_ref(), &key("interval"), (INTERVAL, bounds), src, sink);
     let bounds = (Check::TIMEOUT_MIN, Check::TIMEOUT_MAX);
     let longest = time(timeout.as_ref(), &key("timeout"), (TIMEOUT, bounds), src, sink);
-    // Where both are within their bounds: a fault that follows from another helps nobody.
+    // Check only if both are in range, to avoid a follow-up error.
     if longest.0 > every.0.saturating_mul(2) && every >= Check::INTERVAL_MIN && longest <= Check::TIMEOUT_MAX {
         let what = format!("{longest} is more than twice the interval of {every}: probes would pile up");
         let line = timeout.as_ref().or(interval.as_ref()).map_or(page.line, |t| t.line);
-        sink.error(src, line, &key("timeout"), what, "lower the time-out or raise the interval");
+        sink.error(src, line, &key("timeout"), what, "lower the timeout or raise the interval");
     }
     UserPath {
         path: page.value.clone(),
@@ -44,20 +44,20 @@ pub(super) fn lower(spec: &UserPathSpec, health: &CheckKind, src: &Src, sink: &m
 
 fn header(HeaderSpec { name, value }: &HeaderSpec, src: &Src, sink: &mut Sink) -> (String, String) {
     if !UserPath::is_header_name(&name.value) {
-        let what = format!("`{}` is no header that a probe can add", name.value);
-        let mend = "write a header name in lower case, and the host as `host`";
+        let what = format!("a probe cannot add the header `{}`", name.value);
+        let mend = "write a lower-case header name; set the host with `host`";
         sink.error(src, name.line, &format!("{KEY}.header.name"), what, mend);
     }
     if !UserPath::is_header_value(&value.value) {
-        let what = format!("`{}` cannot stand in a header", value.value);
-        let mend = "write 1 to 1024 visible characters of ASCII, spaces only between them";
+        let what = format!("`{}` is not a valid header value", value.value);
+        let mend = "write 1 to 1024 visible ASCII characters, without leading or trailing spaces";
         sink.error(src, value.line, &format!("{KEY}.header.value"), what, mend);
     }
     (name.value.clone(), value.value.clone())
 }
 
-/// A probe that names a class goes to every endpoint of the service, also where the class may not be: an endpoint that refuses
-/// it there would be gray for ever.
+/// Warns if the probe selects a class that some endpoints may not serve. It goes to every endpoint, and one that
+/// rejects it would stay degraded.
 pub(super) fn refused(raw: &Raw, built: &Built, sink: &mut Sink) {
     let fleet = &built.fleet;
     for (i, (doc, service)) in raw.services.iter().zip(&fleet.services).enumerate() {
@@ -73,8 +73,8 @@ pub(super) fn refused(raw: &Raw, built: &Built, sink: &mut Sink) {
         if let Some(first) = places.first() {
             let class = fleet.class_name(*class);
             let what =
-                format!("it names class {class}, which may not be in `{first}`: an endpoint that refuses it is gray");
-            let mend = "name a class that may be wherever the service runs, or a page that needs none";
+                format!("it selects class {class}, which is not permitted in `{first}`: an endpoint that rejects it is marked degraded");
+            let mend = "select a class permitted wherever the service runs, or use a path that needs none";
             sink.warn(&doc.src, spec.value.line, &format!("{KEY}.header.value"), what, mend);
         }
     }

@@ -1,137 +1,141 @@
-//! The documents of money and carbon. They stand beside regions and services, so that prices can be one file with an owner of its own.
+//! The cost and carbon documents. They are separate from regions and services so that prices can live in one file with
+//! its own owner.
 
 use super::{At, CarbonText, DayText, DurationText, LoadText, MoneyText, PowerText, ShareText, SizeText};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Has moves weighed by their full cost. At most one; pools, workloads, tariffs and budgets need it.
+/// Enables cost evaluation of moves. At most one per fleet; required by pools, workloads, tariffs and budgets.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct EconomicsSpec {
-    /// The shipped table of tariffs, `2026-12`, or `none`. It is named, so that no upgrade changes a price.
+    /// Edition of the built-in tariff table, `2026-12`, or `none`. Pinning it ensures that an upgrade never changes a
+    /// price.
     pub(crate) tariffs: At<String>,
-    /// Of a tonne of CO2e; $0 where absent: carbon is reported and decides nothing.
+    /// Price per tonne of CO2e. Defaults to $0, in which case carbon is reported but affects no decision.
     pub(crate) carbon_price: Option<At<MoneyText>>,
-    /// `average-lifecycle` (where absent), `average-direct` or `marginal`. Readings of another are refused.
+    /// Carbon accounting method: `average-lifecycle` (the default), `average-direct` or `marginal`. Readings that use
+    /// another method are rejected.
     pub(crate) carbon_method: Option<At<String>>,
-    /// Between two weighings, from 100ms to a quarter of `hour`; a sixtieth of `hour` where absent.
+    /// Interval between cost evaluations, from 100ms to a quarter of `hour`. Defaults to a sixtieth of `hour`.
     pub(crate) tick: Option<At<DurationText>>,
-    /// How long an hour of prices lasts, from 6s to 1h. Less than 1h is for rehearsals.
+    /// Real duration of one pricing hour, from 6s to 1h. Defaults to 1h; shorter values are for rehearsals.
     pub(crate) hour: Option<At<DurationText>>,
 }
 
-/// The machines of the region of this name.
+/// Instance prices and power use for the region with the same name.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct PoolSpec {
-    /// Of a machine-hour on demand. A feed is believed from a fiftieth of it to ten times as much.
+    /// On-demand price per instance-hour. Feed prices are accepted between a fiftieth and ten times this value.
     pub(crate) list_price: At<MoneyText>,
-    /// The part of the machines that are spot; 0 % where absent. More needs a feed of spot prices.
+    /// Share of instances that are spot. Defaults to 0 %; any more requires a spot price feed.
     pub(crate) spot_share: Option<At<ShareText>>,
-    /// Spot machines kept against evictions, as a part of those needed; 0 % where absent.
+    /// Spare spot instances kept to absorb evictions, as a share of those needed. Defaults to 0 %.
     pub(crate) spare: Option<At<ShareText>>,
-    /// What a machine draws, with its part of the building. Required where carbon has a price.
+    /// Power draw per instance, including its share of data centre overhead. Required if carbon has a price.
     pub(crate) power: Option<At<PowerText>>,
-    /// Of the grid, until a feed says another.
+    /// Carbon intensity of the grid, used until a feed reports one.
     pub(crate) carbon: Option<At<CarbonText>>,
 }
 
-/// What the class of this name, `service/class`, consumes. What is absent is nothing.
+/// Resource use of the class with the same name, `service/class`. Omitted amounts count as zero.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct WorkloadSpec {
-    /// What one machine carries.
+    /// Load that one instance can serve.
     pub(crate) per_machine: At<LoadText>,
-    /// It holds state: money moves it whole, for all client groups, to one region.
+    /// The class is stateful: cost moves relocate all of it, for all client groups, to a single region.
     pub(crate) one_site: Option<At<bool>>,
-    /// To the client, per request.
+    /// Bytes sent to the client per request.
     pub(crate) response: Option<At<SizeText>>,
-    /// Through NAT, per request.
+    /// Bytes sent through NAT per request.
     pub(crate) nat: Option<At<SizeText>>,
-    /// Replication and copies to other providers pass the sender's NAT.
+    /// Replication and copies to other providers go through the sender's NAT.
     #[serde(default)]
     pub(crate) behind_nat: bool,
-    /// The part of the requests that ask DNS.
+    /// Share of requests that cause a DNS query.
     pub(crate) dns_share: Option<At<ShareText>>,
-    /// Public IPv4 addresses.
+    /// Number of public IPv4 addresses.
     pub(crate) addresses: Option<u16>,
-    /// State: kept as a snapshot, copied by a move.
+    /// Size of the state, which is stored as a snapshot and copied by a move.
     pub(crate) volume: Option<At<SizeText>>,
-    /// To each replica.
+    /// Bytes sent to each replica per hour.
     pub(crate) replication_per_hour: Option<At<SizeText>>,
-    /// The regions of its replicas.
+    /// Regions that hold replicas.
     #[serde(default)]
     pub(crate) replicas: Vec<At<String>>,
-    /// What replicating takes beyond its machines, as a part of them.
+    /// Extra compute used for replication, as a share of the class's instances.
     pub(crate) replication_cpu: Option<At<ShareText>>,
-    /// For so long a move runs both sides.
+    /// How long a move runs in both the old and the new region.
     pub(crate) overlap: Option<At<DurationText>>,
-    /// Of a millisecond of round trip, per million requests.
+    /// Price of one millisecond of round-trip time, per million requests.
     pub(crate) latency_price: Option<At<MoneyText>>,
-    /// Money moves it to no region with a longer measured round trip. Absent: to no farther ring than it needs.
+    /// Cost moves avoid regions with a longer measured round-trip time. If omitted, they use no ring farther than
+    /// necessary.
     pub(crate) rtt_max: Option<At<DurationText>>,
-    /// Nor to shares whose mean round trip is longer.
+    /// Cost moves avoid splits with a longer mean round-trip time.
     pub(crate) rtt_mean_max: Option<At<DurationText>>,
 }
 
-/// What the service of this name may spend in a calendar month (UTC). No budget holds a safety move.
+/// Spending limits per calendar month (UTC) for the service with the same name. A budget never blocks a safety move.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct BudgetSpec {
-    /// On moves: an economic one that would pass it is refused.
+    /// Budget for moves. A cost move that would exceed it is blocked.
     pub(crate) moves: Option<At<MoneyText>>,
-    /// In all: passing it is reported, and no request is refused for it.
+    /// Total budget. Exceeding it is reported, but no requests are rejected.
     pub(crate) total: Option<At<MoneyText>>,
 }
 
-/// What the provider of this name charges beside machines. Each row takes the place of the shipped one.
+/// Prices other than instances for the provider with the same name. Each row overrides the built-in one.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct TariffSpec {
-    /// What the account sends to the internet in a month anyway, in whole GB: the tiers are entered there.
+    /// The account's other monthly internet egress, in whole GB. Determines the starting price tier.
     pub(crate) base_volume: Option<At<SizeText>>,
-    /// A GB to clients and to other providers.
+    /// Price per GB sent to clients and other providers.
     pub(crate) internet: Option<RowSpec>,
-    /// A GB to its own regions in the same area.
+    /// Price per GB sent to the provider's regions in the same area.
     pub(crate) same_area: Option<RowSpec>,
-    /// A GB to its own regions elsewhere.
+    /// Price per GB sent to the provider's regions in other areas.
     pub(crate) other_area: Option<RowSpec>,
-    /// A GB through NAT.
+    /// Price per GB through NAT.
     pub(crate) nat: Option<RowSpec>,
-    /// An hour of a NAT gateway.
+    /// Price per NAT gateway-hour.
     pub(crate) nat_gateway: Option<RowSpec>,
-    /// A million DNS queries.
+    /// Price per million DNS queries.
     pub(crate) dns: Option<RowSpec>,
-    /// An hour of a public IPv4 address.
+    /// Price per hour of a public IPv4 address.
     pub(crate) address: Option<RowSpec>,
-    /// A GB of snapshots for a month.
+    /// Price per GB-month of snapshots.
     pub(crate) snapshot: Option<RowSpec>,
 }
 
-/// One price, and where it comes from.
+/// One price and its source.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct RowSpec {
-    /// Of a unit, up to the first tier.
+    /// Unit price, up to the first tier.
     pub(crate) price: At<MoneyText>,
-    /// Other prices by rising volume; of `internet` alone.
+    /// Further prices by increasing volume. Only for `internet`.
     #[serde(default)]
     pub(crate) tiers: Vec<TierSpec>,
-    /// A page or a contract.
+    /// The price list or contract that the price comes from.
     pub(crate) source: At<String>,
-    /// When it was taken from there.
+    /// Date on which the price was looked up.
     pub(crate) date: At<DayText>,
-    /// It was not compared with the provider's own word.
+    /// The price was not checked against the provider's own price list.
     #[serde(default)]
     pub(crate) unverified: bool,
 }
 
-/// A price from some volume on.
+/// A price that applies above a monthly volume.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct TierSpec {
-    /// In a month, in whole GB.
+    /// Monthly volume at which the tier starts, in whole GB.
     pub(crate) from: At<SizeText>,
-    /// Of each GB beyond that.
+    /// Price per GB above that volume.
     pub(crate) price: At<MoneyText>,
 }

@@ -8,15 +8,15 @@ use serde::Deserialize;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ClusterSpec {
-    /// `provider/region`; it determines the cluster's country.
+    /// The cluster's region, as `provider/region`. Determines its country.
     pub(crate) region: At<String>,
-    /// The most pods of all Placements together.
+    /// Maximum number of pods across all Placements.
     pub(crate) pods_max: At<u32>,
-    /// Pods that the cluster starts per second; 20/s, Kubernetes' default rate, where absent.
+    /// Pods that the cluster starts per second. Defaults to 20/s, the Kubernetes default.
     pub(crate) start_rate: Option<At<StartRateText>>,
-    /// How proxies reach the pods; `gateway` where absent.
+    /// How proxies reach the pods. Defaults to `gateway`.
     pub(crate) reach: Option<At<ReachSpec>>,
-    /// The Service of a gateway that all workloads share. Absent: each workload's own Service is the gateway.
+    /// The Service of a gateway that all workloads share. By default, each workload's own Service is the gateway.
     pub(crate) gateway: Option<At<GatewaySpec>>,
     /// Nodes are added on demand, so pods may be requested beyond the present nodes.
     #[serde(default)]
@@ -37,11 +37,11 @@ pub(crate) enum ReachSpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct GatewaySpec {
-    /// Its namespace.
+    /// Namespace of the Service.
     pub(crate) namespace: At<String>,
-    /// Its name.
+    /// Name of the Service.
     pub(crate) service: At<String>,
-    /// Name or number of its port; needed only if it has several.
+    /// Name or number of the Service's port. Needed only if it has several.
     pub(crate) port: Option<At<PortText>>,
 }
 
@@ -62,33 +62,34 @@ impl JsonSchema for PortText {
     }
 }
 
-/// Where a workload may run and how it is sized. Named `service/class`, or freely for a worker.
+/// Where a workload may run and how it is sized. Named `service/class`, or any name for a worker.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct PlacementSpec {
-    /// The Kubernetes objects, which exist in each cluster beforehand.
+    /// The workload's Kubernetes objects, which must already exist in each cluster.
     pub(crate) target: TargetSpec,
-    /// The clusters that may run it; every permitted one where absent.
+    /// The clusters that may run it. Defaults to all permitted clusters.
     pub(crate) clusters: Option<At<Vec<At<String>>>>,
-    /// The load that one pod may be given. Required unless it is a worker.
+    /// Load that one pod can serve. Required except for workers.
     pub(crate) per_pod: Option<At<LoadText>>,
-    /// The owner of the replica count; `nobody` where absent, which only observes.
+    /// The owner of the replica count. Defaults to `nobody`, in which case Tidegate only observes.
     pub(crate) scaled_by: Option<At<ScalerSpec>>,
-    /// The least replicas in each permitted cluster.
+    /// Minimum replicas in each permitted cluster.
     pub(crate) min_replicas: Option<At<u32>>,
-    /// The share of the largest loss for which pods are kept running elsewhere.
+    /// Share of the largest possible loss for which standby pods are kept running elsewhere.
     pub(crate) standby: Option<At<ShareText>>,
-    /// The loss of a provider or region must be made up for within this time, or the checks report a gap.
+    /// Time allowed to replace the pods of a lost provider or region. If the estimate exceeds it, the checks report a
+    /// gap.
     pub(crate) move_within: Option<At<DurationText>>,
-    /// From the creation of a pod until it is ready, for estimates; 10s where absent.
+    /// Time from pod creation to readiness, used for estimates. Defaults to 10s.
     pub(crate) start_time: Option<At<DurationText>>,
-    /// A scale-up is abandoned when no further pod becomes ready for this long; 5min where absent.
+    /// A scale-up is abandoned when no further pod becomes ready for this long. Defaults to 5min.
     pub(crate) ready_timeout: Option<At<DurationText>>,
-    /// A surplus must last this long before the first step down; 60s where absent.
+    /// How long a surplus must last before scaling down starts. Defaults to 60s.
     pub(crate) scale_down_after: Option<At<DurationText>>,
     /// For a worker: the `service/class` whose residency and priority apply.
     pub(crate) class: Option<At<String>>,
-    /// For a worker: its replicas in all clusters together.
+    /// For a worker: total replicas across all clusters.
     pub(crate) replicas: Option<At<u32>>,
     /// For a worker: replacements may start while the originals may still be running.
     pub(crate) safe_to_run_twice: Option<At<bool>>,
@@ -98,11 +99,11 @@ pub(crate) struct PlacementSpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct TargetSpec {
-    /// Their namespace.
+    /// Namespace of the objects.
     pub(crate) namespace: At<String>,
-    /// The Deployment.
+    /// Name of the Deployment.
     pub(crate) deployment: At<String>,
-    /// The Service that selects its pods. Required unless it is a worker.
+    /// The Service that selects the pods. Required except for workers.
     pub(crate) service: Option<At<String>>,
     /// Name or number of the Service's port; needed only if it has several.
     pub(crate) port: Option<At<PortText>>,

@@ -1,4 +1,5 @@
-//! Money and carbon: units, contradictions, the shipped tariffs, and that every key reaches the revision and the diff.
+//! Tests of cost documents: units, contradictions, built-in tariffs, and that every key affects the revision and the
+//! diff.
 
 use crate::{EXAMPLE_PRICES, Faults, Loaded, compare, example_payroll, load_dir, load_documents, shipped_tariffs};
 use tidegate_domain::{GB, Millis, PicoDollars};
@@ -79,24 +80,24 @@ fn every_key_changes_the_revision_and_is_one_line_of_the_diff() {
 fn what_cannot_be_meant_is_named_with_its_key() {
     let general = EXAMPLE_PRICES.split("---").next().unwrap();
     for (from, to, said) in [
-        (general, "", "without a document of kind Economics"),
-        ("tariffs: 2026-12", "tariffs: latest", "prices.yaml:7: spec.tariffs: no table `latest`"),
+        (general, "", "requires a document of kind Economics"),
+        ("tariffs: 2026-12", "tariffs: latest", "prices.yaml:7: spec.tariffs: there is no built-in table `latest`"),
         ("$100", "$100\n  tick: 0s", "spec.tick"),
         ("$100", "$100\n  tick: 16min", "spec.tick"),
         ("$100", "$100\n  hour: 0s", "spec.hour"),
         ("average-lifecycle", "market", "spec.carbonMethod"),
         ("name: aws/us-east-1", "name: aws/us-east-2", "did you mean `aws/us-east-1`"),
-        ("name: aws/us-east-1", "name: outside/frankfurt", "vantages only"),
-        ("$0.40", "$0", "no spot price would be believed"),
-        (", power: 120 W", "", "spec.power: missing"),
+        ("name: aws/us-east-1", "name: outside/frankfurt", "vantage-only"),
+        ("$0.40", "$0", "every spot price would be rejected"),
+        (", power: 120 W", "", "spec.power: required"),
         ("350 g/kWh", "3500 g/kWh", "spec.carbon"),
         ("payroll/apac", "payroll/apec", "did you mean `payroll/apac`"),
         ("5 rps", "0 rps", "spec.perMachine"),
         ("512 B", "0.1 KB", "spec.nat"),
         ("8min", "8min\n  oneSite: true", "the class allows 60 %"),
         ("8min", "8min\n  rttMax: 0ms", "spec.rttMax"),
-        ("[aws/eu-central-1]", "[gcp/europe-west1]", "stands in BE, where the class may not be"),
-        ("[aws/eu-central-1]", "[]", "sent nowhere"),
+        ("[aws/eu-central-1]", "[gcp/europe-west1]", "is in BE, which the class does not permit"),
+        ("[aws/eu-central-1]", "[]", "no replicas to send it to"),
         ("$15000", "$100", "spec.moves"),
         ("1 TB", "0 GB", "spec.internet.tiers[0]"),
         ("  internet:", "  nat:", "only `internet` has tiers"),

@@ -98,7 +98,7 @@ fn bad_input_names_the_key_and_the_cause() {
     for (from, to, expected) in [
         ("podsMax: 100", "podsMax: 0", "spec.podsMax: is out of range"),
         ("gcp/europe-west4", "gcp/nowhere", "spec.region: there is no Region `gcp/nowhere`"),
-        ("gcp/europe-west4", "outside/frankfurt", "spec.region: this region holds probers only"),
+        ("gcp/europe-west4", "outside/frankfurt", "spec.region: this region is vantage-only"),
         ("100", "100, reach: pods, gateway: { namespace: a, service: b }", "`reach: pods` uses no gateway"),
         ("name: payroll/eu", "name: payroll/ue", "there is no class `payroll/ue`"),
         ("deployment: eu", "deployment: EU", "spec.target.deployment: `EU` is not a Kubernetes name"),

@@ -1,4 +1,4 @@
-//! The second probe of a service.
+//! Tests of the user-path probe.
 
 use super::{edited, faults, one, told};
 use crate::{example_payroll, load_documents};
@@ -7,7 +7,7 @@ use tidegate_domain::{Millis, UserPath};
 const FILE: &str = "service.yaml";
 const LAST: &str = "healthyAfter: 3\n";
 
-/// The example, its health check with this last key.
+/// The end of the example's health check, with this `userPath` appended.
 fn with(stated: &str) -> String {
     format!("{LAST}    userPath: {{ {stated} }}\n")
 }
@@ -43,29 +43,29 @@ fn it_takes_what_is_not_said_from_the_health_check() {
 #[test]
 fn each_of_its_faults_names_the_key_and_the_mend() {
     for (stated, fault) in [
-        ("path: ping", "service.yaml:24: spec.healthCheck.userPath.path: `ping` is no path; begin with `/`"),
-        ("path: /a b", "spec.healthCheck.userPath.path: `/a b` has a space"),
-        ("path: /, host: no host", "spec.healthCheck.userPath.host: `no host` is no host"),
+        ("path: ping", "service.yaml:24: spec.healthCheck.userPath.path: `ping` is not a valid path; start with `/`"),
+        ("path: /a b", "spec.healthCheck.userPath.path: `/a b` contains a space"),
+        ("path: /, host: no host", "spec.healthCheck.userPath.host: `no host` is not a valid host"),
         (
             "path: /, interval: 10ms",
-            "spec.healthCheck.userPath.interval: 10 ms is out of bounds; write 50 ms to 10 min",
+            "spec.healthCheck.userPath.interval: 10 ms is out of range; write 50 ms to 10 min",
         ),
-        ("path: /, timeout: 2min", "spec.healthCheck.userPath.timeout: 2 min is out of bounds"),
+        ("path: /, timeout: 2min", "spec.healthCheck.userPath.timeout: 2 min is out of range"),
         ("path: /, timeout: 5s", "spec.healthCheck.userPath.timeout: 5.0 s is more than twice the interval of 2.0 s"),
         ("path: /, interval: 100ms", "spec.healthCheck.userPath.timeout: 1.0 s is more than twice the interval"),
-        ("path: /, header: { name: X-A, value: b }", "userPath.header.name: `X-A` is no header that a probe can add"),
-        ("path: /, header: { name: host, value: b }", "and the host as `host`"),
-        ("path: /, header: { name: x-a, value: \" b\" }", "userPath.header.value: ` b` cannot stand in a header"),
-        ("path: /, interwal: 1s", "`interwal` is no key here; did you mean `interval`?"),
+        ("path: /, header: { name: X-A, value: b }", "userPath.header.name: a probe cannot add the header `X-A`"),
+        ("path: /, header: { name: host, value: b }", "set the host with `host`"),
+        ("path: /, header: { name: x-a, value: \" b\" }", "userPath.header.value: ` b` is not a valid header value"),
+        ("path: /, interwal: 1s", "unknown key `interwal`; did you mean `interval`?"),
         (
             "path: /, header: { name: x-residency-class, value: eu }",
-            "warning service.yaml:24: spec.healthCheck.userPath.header.value: it names class payroll/eu, which may not be in",
+            "warning service.yaml:24: spec.healthCheck.userPath.header.value: it selects class payroll/eu, which is not permitted in",
         ),
     ] {
         one(&[(FILE, LAST, &with(stated))], fault);
     }
     let open = "path: /, header: { name: x-residency-class, value: open }";
-    assert_eq!(faults(&[(FILE, LAST, &with(open))]), Vec::<String>::new(), "it may be anywhere");
+    assert_eq!(faults(&[(FILE, LAST, &with(open))]), Vec::<String>::new(), "the class is permitted anywhere");
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_revision_tells_it_apart_and_a_comparison_says_it() {
     let all = revisions.len();
     revisions.sort_unstable();
     revisions.dedup();
-    assert_eq!(revisions.len(), all, "each is another fleet");
+    assert_eq!(revisions.len(), all, "each has a different revision");
     let stated = with("path: /a, header: { name: x-a, value: b c }");
     let change =
         "changes Service payroll healthCheck.userPath: none -> http:///a with x-a: b c (every 2000 ms, within 1000 ms)";

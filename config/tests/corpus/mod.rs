@@ -1,9 +1,9 @@
-//! Any text, as configuration: used by the fuzz target and by the test that runs its corpus again.
+//! Invariants of the configuration loader, shared by the fuzz target and the corpus test.
 
 use tidegate_config::load_documents;
 
-/// Files of a configuration, each begun by a line `### NAME`; what stands before the first is one file too. Whatever is
-/// read, it is read the same again. Whether it is a whole configuration.
+/// Splits the input into files at `### NAME` lines, with any leading text as a first file, and checks that loading is
+/// deterministic. Returns whether the configuration is valid.
 pub(crate) fn check(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let mut documents = vec![("first.yaml".to_owned(), String::new())];
@@ -25,6 +25,6 @@ pub(crate) fn check(bytes: &[u8]) -> bool {
             assert_eq!(once.to_string(), again.to_string());
             false
         }
-        _ => panic!("read two ways"),
+        _ => panic!("loading twice gave different results"),
     }
 }

@@ -1,46 +1,43 @@
-//! What `tidegate check` prints, each check graded, with the mend beside it.
-//!
-//! Owns the grades and their words; refuses to look anything up: what is judged stands in the status and in [`Seen`].
+//! Graded checks for `tidegate check`, each with a hint. Computed only from the status and [`Seen`], without I/O.
 
 use crate::present::{Present, clocks_apart, versions, versions_sentence};
 use crate::{CheckLine, Checks, DriverState, ServerLine, Status, Unwell};
 
-/// Clocks may differ by so much, milliseconds.
+/// Maximum tolerated clock skew in milliseconds.
 pub const CLOCKS_MAX_MS: u64 = 500;
 
-/// An Alertmanager that a server tells its alerts.
+/// An Alertmanager that the server sends alerts to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pager {
-    /// Its address.
     pub address: String,
-    /// Why it does not take them, and for how long; none: it does.
+    /// Delivery error and its duration, or `None` if delivery works.
     pub fault: Option<String>,
 }
 
-/// What is judged and stands in no status.
+/// Check inputs that are not part of the status.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Seen {
     /// A plan is committed.
     pub planned: bool,
-    /// Connected edges that refuse a resource.
+    /// Number of connected edges that reject a resource.
     pub edges_refusing: usize,
-    /// Regions and providers that are down. Services that are down in a region stand in the status.
+    /// Number of regions and providers that are down. Services that are down in a region are listed in the status.
     pub places_down: usize,
-    /// How the configuration directory differs from what runs.
+    /// Difference between the configuration directory and the active configuration.
     pub directory: Option<String>,
-    /// Each of several servers on a store.
+    /// Servers sharing the store; empty for a single server.
     pub servers: Vec<ServerLine>,
-    /// All servers and probers that are there.
+    /// All live servers and probers.
     pub present: Vec<Present>,
-    /// Whole days until the server's certificate ends; none where it speaks plain text.
+    /// Whole days until the server's certificate expires; `None` without TLS.
     pub certificate_days: Option<i64>,
-    /// Alertmanagers that this server tells its alerts.
+    /// Alertmanagers that this server sends alerts to.
     pub pagers: Vec<Pager>,
-    /// Of feeds, prices, budgets and notices, where there are any.
+    /// Checks of feeds, prices, budgets and eviction notices, if any.
     pub cost: Vec<CheckLine>,
 }
 
-/// All checks.
+/// Runs all checks.
 #[must_use]
 pub fn checks(status: &Status, seen: &Seen) -> Checks {
     let mut checks = edges(status, seen);
@@ -64,30 +61,30 @@ fn line(name: &str, grade: &str, found: String, mend: &str) -> CheckLine {
     }
 }
 
-/// What was found besides Down: by what an entry of the status begins with, its mend.
+/// Checks for findings other than Down: check name, prefix of the matching status entry, and hint.
 const FINDINGS: [(&str, &str, &str); 4] = [
-    ("every place is reached from everywhere", "path ", "`tidegate verdicts` shows from where it is not"),
+    ("every place is reached from everywhere", "path ", "run `tidegate verdicts` to see which paths fail"),
     (
         "the providers' APIs answer",
         "api ",
-        "`tidegate provider api NAME --well --reason \"...\"` where you know better",
+        "if the API is healthy, override with `tidegate provider api NAME --well --reason \"...\"`",
     ),
-    ("the gossip is whole", "gossip ", "`tidegate members` shows who is lost; open the gossip's port between them"),
+    ("the gossip is whole", "gossip ", "run `tidegate members` to find unreachable members, then open the gossip port between them"),
     (
         "no problem follows the traffic",
         "service ",
-        "look at what all places share: releases, databases, one kind of request",
+        "check what all regions share: releases, databases, a particular kind of request",
     ),
 ];
 
-/// What was found besides Down, and gray places.
+/// Checks for degraded locations and for findings other than Down.
 fn findings(unwell: &[Unwell]) -> Vec<CheckLine> {
     let degraded = unwell.iter().filter(|u| u.health == "degraded").count();
     let gray = line(
         "no place is gray",
         graded(degraded > 0, "warning"),
         format!("{degraded} degraded"),
-        "`tidegate verdicts` shows who finds it so; it is left in steps",
+        "run `tidegate verdicts` to see the votes; traffic moves away in steps",
     );
     let one = |(name, prefix, mend): (&str, &str, &str)| {
         let mut found = unwell.iter().filter(|u| u.what.starts_with(prefix));
@@ -99,49 +96,49 @@ fn findings(unwell: &[Unwell]) -> Vec<CheckLine> {
     std::iter::once(gray).chain(FINDINGS.map(one)).collect()
 }
 
-/// Whether anything is decided, where several servers share a store.
+/// Checks that servers sharing a store have a leader.
 fn driver(driver: Option<&DriverState>) -> CheckLine {
     let found = match driver {
-        None => "there is one server".to_owned(),
-        Some(driver) if driver.is_nobody() => "none is seen to drive: nothing is decided".to_owned(),
+        None => "single server".to_owned(),
+        Some(driver) if driver.is_nobody() => "no leader: no decisions are being made".to_owned(),
         Some(driver) => driver.name.clone(),
     };
-    let mend = "look at the store, then at the servers' logs; one more server on the same --store takes over";
+    let mend = "check the store, then the server logs; a new server on the same --store will take over";
     line("one server drives", graded(driver.is_some_and(DriverState::is_nobody), "failed"), found, mend)
 }
 
-/// What several servers need of each other.
+/// Checks that the servers can reach each other.
 fn servers(all: &[ServerLine]) -> CheckLine {
     let unheard: Vec<&str> = all.iter().filter(|s| s.state == "unheard").map(|s| s.name.as_str()).collect();
     let found = match (all.is_empty(), unheard.is_empty()) {
-        (true, _) => "there is one".to_owned(),
+        (true, _) => "single server".to_owned(),
         (false, true) => "yes".to_owned(),
-        (false, false) => format!("not {}", unheard.join(" and ")),
+        (false, false) => format!("cannot reach {}", unheard.join(" and ")),
     };
-    let mend = "`tidegate members` says why; open the gRPC port between them";
+    let mend = "run `tidegate members` for the cause, then open the gRPC port between the servers";
     line("the servers hear each other", graded(!unheard.is_empty(), "warning"), found, mend)
 }
 
-/// What servers and probers need of each other.
+/// Checks clock skew and version skew across servers and probers.
 fn together(all: &[Present]) -> [CheckLine; 2] {
     let apart = clocks_apart(all);
     let far = apart.ms > CLOCKS_MAX_MS;
     let found = match far {
-        true => format!("{} is {} ms ahead of {}, at the least", apart.fast, apart.ms, apart.slow),
-        false => format!("{} ms apart at the least", apart.ms),
+        true => format!("{} is at least {} ms ahead of {}", apart.fast, apart.ms, apart.slow),
+        false => format!("skew of at least {} ms", apart.ms),
     };
     [
         line(
             "the clocks agree",
             graded(far, "warning"),
             found,
-            "`tidegate members` shows which of them stands alone; look at that machine's time service",
+            "run `tidegate members` to find the outlier, then check time synchronization on that host",
         ),
         line(
             "servers and probers are of one version",
             graded(versions(all).len() > 1, "warning"),
             versions_sentence(all),
-            "renew the older ones, the driver last; `tidegate version` lists them",
+            "upgrade the older ones, the leader last; `tidegate version` lists them",
         ),
     ]
 }
@@ -150,7 +147,7 @@ fn graded(bad: bool, worst: &'static str) -> &'static str {
     if bad { worst } else { "ok" }
 }
 
-/// Who votes, who follows.
+/// Checks the plan, the vantages and the edges.
 fn edges(status: &Status, seen: &Seen) -> Vec<CheckLine> {
     let nacked = seen.edges_refusing;
     let few = status.vantages_eligible * 2 < status.vantages_configured;
@@ -159,36 +156,36 @@ fn edges(status: &Status, seen: &Seen) -> Vec<CheckLine> {
             "a plan is committed",
             graded(!seen.planned, "failed"),
             format!("generation {}", status.generation),
-            "look at the server's log",
+            "check the server log",
         ),
         line(
             "vantages vote",
             graded(few, "failed"),
             format!("{} of {}", status.vantages_eligible, status.vantages_configured),
-            "`tidegate members` says why each does not vote",
+            "run `tidegate members` to see why each vantage is ineligible",
         ),
         line(
             "edges are connected",
             graded(status.edges == 0, "warning"),
             status.edges.to_string(),
-            "start one; `tidegate bootstrap envoy --node NODE --group GROUP --xds HOST:PORT` writes what an Envoy starts from",
+            "start an edge; `tidegate bootstrap envoy --node NODE --group GROUP --xds HOST:PORT` generates an Envoy bootstrap file",
         ),
         line(
             "edges hold the committed plan",
             graded(status.edges_acked < status.edges, "warning"),
             format!("{} of {}", status.edges_acked, status.edges),
-            "`tidegate edges` shows who is behind",
+            "run `tidegate edges` to see which edges are behind",
         ),
         line(
             "no edge refuses a resource",
             graded(nacked > 0, "failed"),
-            format!("{nacked} refuse"),
-            "`tidegate edges` shows their words",
+            format!("{nacked} rejecting"),
+            "run `tidegate edges` to see their errors",
         ),
     ]
 }
 
-/// Providers and regions that are down, and services that are in a region which is not.
+/// Checks for providers and regions that are down, and for services that are down in an otherwise healthy region.
 fn down(places: usize, unwell: &[Unwell]) -> CheckLine {
     let is_lost = |u: &&Unwell| u.what.starts_with("place ") && u.health == "down";
     let down = places + unwell.iter().filter(is_lost).count();
@@ -200,7 +197,7 @@ fn down(places: usize, unwell: &[Unwell]) -> CheckLine {
     )
 }
 
-/// What stands, what is at risk.
+/// Checks the fleet's current state and its risks.
 fn fleet(status: &Status, seen: &Seen) -> Vec<CheckLine> {
     let differs = &seen.directory;
     vec![
@@ -208,8 +205,8 @@ fn fleet(status: &Status, seen: &Seen) -> Vec<CheckLine> {
         line(
             "every single loss has a plan",
             graded(!status.unprotected.is_empty(), "warning"),
-            format!("{} losses have none", status.unprotected.len()),
-            "add capacity or a permitted place; `tidegate plan --config DIR --lose PLACE` shows what fails",
+            format!("{} failure scenarios have no plan", status.unprotected.len()),
+            "add capacity or a permitted region; `tidegate plan --config DIR --lose PLACE` shows what fails",
         ),
         line(
             "automation acts",
@@ -227,42 +224,42 @@ fn fleet(status: &Status, seen: &Seen) -> Vec<CheckLine> {
             "no alarm stands",
             graded(!status.alarms.is_empty(), "failed"),
             status.alarms.first().cloned().unwrap_or_else(|| "none".to_owned()),
-            "`tidegate status -o json` lists all",
+            "`tidegate status -o json` lists all alarms",
         ),
         line(
             "the configuration directory is what runs",
             graded(differs.is_some(), "warning"),
             differs.clone().unwrap_or_else(|| "yes".to_owned()),
-            "if `tidegate config history` shows what runs as the newer, copy its files there; else `tidegate config reload --reason \"...\"`",
+            "if `tidegate config history` shows that the active configuration is newer, copy its files to the directory; otherwise run `tidegate config reload --reason \"...\"`",
         ),
     ]
 }
 
-/// A certificate with fewer days than this is to be renewed. The alert `TidegateCertificateEnds` says the same.
+/// Warn when the certificate has fewer days left than this. Matches the alert `TidegateCertificateEnds`.
 const CERTIFICATE_DAYS: i64 = 21;
 
-/// Whether parts and people will still be let in in three weeks.
+/// Checks that the server's certificate is valid for at least three more weeks.
 fn certificate(days: Option<i64>) -> CheckLine {
     let (grade, found) = match days {
-        None => ("ok", "it has none: it speaks plain text".to_owned()),
-        Some(..0) => ("failed", "it has ended: new connections fail".to_owned()),
+        None => ("ok", "no certificate: the server uses plaintext".to_owned()),
+        Some(..0) => ("failed", "expired: new connections fail".to_owned()),
         Some(days) => (graded(days < CERTIFICATE_DAYS, "warning"), format!("{days} days")),
     };
-    let mend = "`tidegate pki rotate` renews it where it was made; put the new file in place of the old one";
+    let mend = "run `tidegate pki rotate` where the certificate was issued, then replace the old file";
     line("the server's certificate lasts", grade, found, mend)
 }
 
-/// Whether somebody would be woken, also where Prometheus is gone. Known before it is needed.
+/// Checks that alerts reach an Alertmanager even if Prometheus is down.
 fn paging(pagers: &[Pager]) -> CheckLine {
     let failing: Vec<String> =
-        pagers.iter().filter_map(|p| Some(format!("not {}: {}", p.address, p.fault.as_ref()?))).collect();
+        pagers.iter().filter_map(|p| Some(format!("cannot deliver to {}: {}", p.address, p.fault.as_ref()?))).collect();
     let worst = if failing.len() == pagers.len() { "failed" } else { "warning" };
     let found = match (pagers.len(), failing.first()) {
-        (0, _) => "none is named: Prometheus alone pages".to_owned(),
+        (0, _) => "none configured: only Prometheus sends alerts".to_owned(),
         (_, Some(first)) => first.clone(),
-        (count, None) => format!("{count} of {count} take them"),
+        (count, None) => format!("{count} of {count} accept alerts"),
     };
-    let mend = "look at that Alertmanager, and at --alertmanager of this server";
+    let mend = "check that Alertmanager and this server's --alertmanager flag";
     line("alerts reach the Alertmanagers", graded(!failing.is_empty(), worst), found, mend)
 }
 
@@ -299,7 +296,7 @@ mod tests {
         all[1] = present("aws-1", "0.2.0", 521);
         assert_eq!(grades(&all), ["warning", "warning"]);
         let found = together(&all).map(|c| c.found);
-        assert_eq!(found[0], "aws-1 is 501 ms ahead of server-1, at the least");
+        assert_eq!(found[0], "aws-1 is at least 501 ms ahead of server-1");
         assert_eq!(found[1], "0.1.0 (server-1), 0.2.0 (aws-1)");
     }
 
@@ -307,10 +304,10 @@ mod tests {
     fn where_none_of_several_servers_drives_the_check_fails() {
         let of = |here: bool, name: &str| DriverState { here, name: name.to_owned(), api: String::new() };
         for (among, grade, found) in [
-            (None, "ok", "there is one"),
+            (None, "ok", "single server"),
             (Some(of(true, "server-1")), "ok", "server-1"),
             (Some(of(false, "server-2")), "ok", "server-2"),
-            (Some(of(false, "")), "failed", "none is seen"),
+            (Some(of(false, "")), "failed", "no leader"),
         ] {
             let line = driver(among.as_ref());
             assert!(line.grade == grade && line.found.starts_with(found), "{line:?}");
@@ -337,10 +334,10 @@ mod tests {
 
     #[test]
     fn a_server_that_is_not_heard_is_named() {
-        assert_eq!(servers(&[]).found, "there is one");
+        assert_eq!(servers(&[]).found, "single server");
         let unheard = server("server-2", "unheard");
         let line = servers(&[server("server-1", "alive"), unheard, server("server-3", "silent")]);
-        assert_eq!((line.grade.as_str(), line.found.as_str()), ("warning", "not server-2"));
+        assert_eq!((line.grade.as_str(), line.found.as_str()), ("warning", "cannot reach server-2"));
     }
 
     #[test]
@@ -360,10 +357,10 @@ mod tests {
             |fault: Option<&str>| Pager { address: "http://a:9093".to_owned(), fault: fault.map(str::to_owned) };
         let (well, hangs) = (pager(None), pager(Some("no answer, for 3 min")));
         for (pagers, grade, found) in [
-            (vec![], "ok", "none is named"),
+            (vec![], "ok", "none configured"),
             (vec![well.clone()], "ok", "1 of 1"),
-            (vec![well, hangs.clone()], "warning", "not http://a:9093: no answer, for 3 min"),
-            (vec![hangs.clone(), hangs], "failed", "not http://a:9093"),
+            (vec![well, hangs.clone()], "warning", "cannot deliver to http://a:9093: no answer, for 3 min"),
+            (vec![hangs.clone(), hangs], "failed", "cannot deliver to http://a:9093"),
         ] {
             let line = paging(&pagers);
             assert!(line.grade == grade && line.found.starts_with(found), "{line:?}");

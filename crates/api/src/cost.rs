@@ -1,19 +1,20 @@
-//! Money, carbon, feeds and notices of eviction. `_micros` are millionths of a US dollar, by the model: no bill is read.
+//! API types for cost, carbon, feeds and eviction notices. `_micros` fields are millionths of a US dollar, estimated by
+//! the cost model and not read from bills.
 //!
-//! Every server answers from its own feeds and books.
+//! Each server answers from its own feeds and cost state.
 
 use crate::{RegionShare, SplitLine};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// How the fleet counts.
+/// The fleet's accounting settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Accounting {
-    /// `average-lifecycle`, `average-direct` or `marginal`; all are location-based.
+    /// Carbon accounting method: `average-lifecycle`, `average-direct` or `marginal`. All are location-based.
     pub carbon_method: String,
-    /// Of a tonne of CO2e.
+    /// Price per tonne of CO2e.
     pub carbon_price_micros: i64,
-    /// How long an hour of prices lasts: less than an hour in rehearsals.
+    /// Real duration of one pricing hour. Shorter than an hour in rehearsals.
     pub hour_ms: u64,
 }
 
@@ -22,156 +23,157 @@ pub struct Accounting {
 pub struct CostExplanation {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// How it is counted.
+    /// Accounting settings.
     pub accounting: Accounting,
-    /// Of each weighed class and its clients.
+    /// One cost breakdown per cost-evaluated class and its clients.
     pub sheets: Vec<CostSheet>,
-    /// Classes without a workload.
+    /// Classes that are not evaluated because they have no workload.
     pub unweighed: Vec<String>,
 }
 
-/// The full cost of one class for some clients.
+/// Cost breakdown of one class for a set of clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CostSheet {
-    /// `payroll/eu`.
+    /// Class name, such as `payroll/eu`.
     pub class: String,
-    /// The client group; none: all together, as one site.
+    /// Client group; null if all groups are evaluated as one site.
     pub group: Option<String>,
-    /// What is priced.
+    /// Demand being priced, in thousandths of a request per second.
     pub demand_milli_rps: u64,
-    /// An hour of it as it is spread now.
+    /// Hourly cost of the current split.
     pub hourly_micros: i64,
     /// Every region with an endpoint of the service.
     pub regions: Vec<RegionCost>,
-    /// Of the last weighing; none before the first under this configuration.
+    /// Latest cost decision; null until the first evaluation under this configuration.
     pub ruling: Option<RulingLine>,
 }
 
-/// One region of a sheet.
+/// One region of a cost breakdown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RegionCost {
-    /// `azure/westeurope`.
+    /// Region name, such as `azure/westeurope`.
     pub region: String,
-    /// What it carries.
+    /// Current share of traffic, in basis points.
     pub share_bps: u16,
-    /// The most that money may put there.
+    /// Largest share that a cost move may place here, in basis points.
     pub room_bps: u16,
-    /// An hour, if it carried everything; by the last figures, stale or not.
+    /// Hourly cost if the region served all traffic, using the latest figures even if stale.
     pub hourly: Cost,
-    /// CO2e of such an hour.
+    /// Milligrams of CO2e emitted in that hour.
     pub carbon_mg: u64,
-    /// Moving everything there that stands elsewhere.
+    /// Cost of moving all remaining traffic here.
     pub moving: Cost,
-    /// Measured from near the clients.
+    /// Round-trip time measured from near the clients.
     pub rtt_ms: Option<u64>,
-    /// Why money may put nothing more there.
+    /// Reason why cost moves may not add traffic here.
     pub barred: Option<String>,
-    /// The term in which it differs most from what stands.
+    /// The cost term that differs most from the current split.
     pub decides: Option<String>,
 }
 
-/// A sum and its parts.
+/// A total cost and its terms.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Cost {
-    /// All together.
+    /// Sum of all terms.
     pub total_micros: i64,
-    /// Every term that such a cost can have, always in the same order.
+    /// Every term that applies to this kind of cost, in a fixed order.
     pub terms: Vec<CostTerm>,
 }
 
-/// One part of a cost.
+/// One term of a cost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CostTerm {
     /// `compute`, `egress`, `nat`, `dns`, `replication`, `snapshots`, `double-running`, `migration`, `carbon` or `latency`.
     pub term: String,
-    /// How much.
+    /// Amount in millionths of a US dollar.
     pub micros: i64,
 }
 
-/// What money says of a split.
+/// The cost decision for a split.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RulingLine {
-    /// `moves`, `best`, or what refuses: `evidence`, `regret`, `return-budget`, `residency`, `budget`, `stale`, `held`.
+    /// `moves`, `best`, or the rule that blocks the move: `evidence`, `regret`, `return-budget`, `residency`, `budget`,
+    /// `stale`, `held`.
     pub outcome: String,
-    /// With its numbers.
+    /// Explanation of the outcome, with figures.
     pub sentence: String,
-    /// The best other shares.
+    /// The best alternative split.
     pub goal: Vec<RegionShare>,
-    /// For going there.
+    /// Evidence for moving to the alternative.
     pub evidence: Option<EvidenceLine>,
 }
 
-/// The numbers of a move, made or not.
+/// Figures behind a move, whether or not it was made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EvidenceLine {
-    /// What speaks for it.
+    /// Evidence accumulated for the move.
     pub has_micros: i64,
-    /// What must.
+    /// Evidence required to trigger the move.
     pub needs_micros: i64,
-    /// What staying has cost so far.
+    /// Extra cost of staying so far.
     pub regret_micros: i64,
-    /// Of the move.
+    /// Cost of the move.
     pub cost_micros: i64,
-    /// Forecast for the horizon, before the cost of the move.
+    /// Forecast saving over the horizon, before the cost of the move.
     pub saving_micros: i64,
-    /// The longer of four hours and the expected stay.
+    /// Forecast horizon: the longer of four hours and the expected stay.
     pub horizon_ms: u64,
 }
 
-/// `GET /v1/cost/report`: since the books were opened.
+/// `GET /v1/cost/report`: totals since cost tracking began.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CostReport {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// How it is counted.
+    /// Accounting settings.
     pub accounting: Accounting,
-    /// Of each weighed class and its clients.
+    /// One account per cost-evaluated class and its clients.
     pub accounts: Vec<AccountLine>,
-    /// Of each weighed service, in this calendar month (UTC).
+    /// Spending per cost-evaluated service in the current calendar month (UTC).
     pub month: Vec<SpentLine>,
 }
 
-/// What was paid, and what others would have; carbon and latency count at their prices.
+/// Actual cost compared with the best possible cost. Carbon and latency count at their configured prices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AccountLine {
-    /// `payroll/eu`.
+    /// Class name, such as `payroll/eu`.
     pub class: String,
-    /// The client group; none: all together, as one site.
+    /// Client group; null if all groups are evaluated as one site.
     pub group: Option<String>,
-    /// In time of prices. While a figure is stale, nothing is booked.
+    /// Time accounted for, in pricing time. Nothing is recorded while a figure is stale.
     pub booked_ms: u64,
-    /// Running and moves.
+    /// Total cost of running and moves.
     pub paid_micros: i64,
-    /// Of that, moves.
+    /// Portion of the total spent on moves.
     pub moving_micros: i64,
-    /// Of any kind.
+    /// Number of moves of any kind.
     pub moves: u32,
-    /// By the best sequence of the permitted layouts that were weighed, in hindsight.
+    /// Cost of the best sequence of evaluated, permitted layouts, in hindsight.
     pub best_micros: i64,
-    /// The certificate: what `paid` cannot pass, whatever the forecasts said.
+    /// Guaranteed upper bound on `paid`, however wrong the forecasts were.
     pub bound_micros: i64,
-    /// Of the bound: stays that rules forced, and moves that were not for money.
+    /// Portion of the bound due to stays forced by rules and to moves not made for cost.
     pub allowance_micros: i64,
-    /// What moves with enough evidence would have saved while rules refused them, before their cost.
+    /// Savings missed while rules blocked moves that had enough evidence, before the cost of those moves.
     pub forgone_micros: i64,
-    /// CO2e.
+    /// Milligrams of CO2e emitted.
     pub carbon_mg: u64,
 }
 
-/// What a service has spent in the month: the terms that are billed.
+/// A service's spending this month, counting billed terms only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SpentLine {
-    /// Whose.
+    /// Service name.
     pub service: String,
-    /// Running and moves.
+    /// Total cost of running and moves.
     pub total_micros: i64,
-    /// What that may be.
+    /// Monthly budget for the total.
     pub total_budget_micros: Option<i64>,
-    /// Of that, moves.
+    /// Portion of the total spent on moves.
     pub moves_micros: i64,
-    /// What that may be.
+    /// Monthly budget for moves.
     pub moves_budget_micros: Option<i64>,
-    /// Either is above its budget.
+    /// Whether either budget is exceeded.
     pub passed: bool,
 }
 
@@ -180,118 +182,118 @@ pub struct SpentLine {
 pub struct CostFeeds {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// In the order of the server's file.
+    /// Feeds, in the order of the server's feeds file.
     pub feeds: Vec<FeedLine>,
-    /// What is believed of each pool.
+    /// Accepted figures for each pool.
     pub pools: Vec<PoolLine>,
-    /// Notices of eviction that stand.
+    /// Active eviction notices.
     pub notices: Vec<NoticeLine>,
-    /// Readings since the start.
+    /// Readings accepted since startup.
     pub believed: u64,
-    /// The others, by reason: `unknown`, `absurd`, `other_method`, `late`, `future`.
+    /// Rejected readings by reason: `unknown`, `absurd`, `other_method`, `late`, `future`.
     pub unbelieved: std::collections::BTreeMap<String, u64>,
-    /// Figures whose newest reading is not believed, each in a sentence.
+    /// One message per figure whose latest reading was rejected.
     pub doubted: Vec<String>,
-    /// Why books or history are not kept; empty: they are.
+    /// Errors persisting cost state or price history; empty if there are none.
     pub unkept: Vec<String>,
 }
 
-/// How a feed fares.
+/// Status of a feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FeedLine {
-    /// Its name.
+    /// Feed name.
     pub name: String,
-    /// `azure-prices`.
+    /// Feed kind, such as `azure-prices`.
     pub kind: String,
-    /// Since its last poll without trouble.
+    /// Time since the last successful poll.
     pub success_age_ms: Option<u64>,
-    /// Since the start.
+    /// Polls since startup.
     pub polls: u64,
-    /// Of those, with trouble.
+    /// Polls that failed.
     pub failures: u64,
-    /// What is wrong now, and the mend, for each subject.
+    /// Current error and hint for each failing subject.
     pub failing: Vec<String>,
 }
 
-/// The figures of a pool: those of feeds, else those of the configuration.
+/// A pool's figures, from feeds if available and otherwise from the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolLine {
-    /// Where.
+    /// The pool's region.
     pub region: String,
-    /// Of a machine-hour.
+    /// On-demand price per instance-hour.
     pub on_demand_micros: i64,
-    /// The same as spot.
+    /// Spot price per instance-hour.
     pub spot_micros: Option<i64>,
-    /// No feed says that there is none.
+    /// False if a feed reports that no spot capacity is available.
     pub spot_available: bool,
-    /// Of its grid.
+    /// Carbon intensity of the region's grid.
     pub carbon_mg_per_kwh: Option<u64>,
-    /// Of its oldest figure; none: no feed has spoken.
+    /// Age of the oldest figure; null if no feed has reported.
     pub age_ms: Option<u64>,
-    /// A figure that counts is too old or missing: money moves nothing to or from there.
+    /// A required figure is too old or missing, so no cost moves to or from this pool are made.
     pub stale: bool,
 }
 
-/// A machine that is being taken away.
+/// An instance that is being evicted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NoticeLine {
-    /// An endpoint, or a host.
+    /// Endpoint name or host.
     pub endpoint: String,
-    /// For so long it carries nothing.
+    /// Remaining time during which it receives no traffic.
     pub left_ms: u64,
 }
 
-/// `POST /v1/notices`, to every server: none tells another.
+/// `POST /v1/notices`. Send it to every server: notices are not forwarded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NoticeRequest {
-    /// An endpoint's name, or a host, which means every endpoint on it.
+    /// An endpoint name, or a host to cover all endpoints on it.
     pub endpoint: String,
-    /// For so long it carries nothing, an hour at most; 0 withdraws the notice.
+    /// How long it receives no traffic, at most one hour. 0 withdraws the notice.
     pub for_ms: u64,
-    /// Why; stands in the audit.
+    /// Reason, recorded in the audit log.
     pub reason: String,
-    /// Only say whether it would be taken.
+    /// Validate the notice without applying it.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// What money would do in the day after a what-if, if nothing else changed.
+/// Cost moves expected in the day after a what-if, assuming nothing else changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CostOutlook {
-    /// As they were asked: `azure/westeurope=3x`.
+    /// Price changes as requested, such as `azure/westeurope=3x`.
     pub prices: Vec<String>,
-    /// An hour of all weighed classes.
+    /// Current hourly cost of all cost-evaluated classes.
     pub hourly_now_micros: i64,
-    /// The same after what follows at once.
+    /// Hourly cost after the immediate changes.
     pub hourly_at_once_micros: i64,
-    /// And at the end of the day.
+    /// Hourly cost at the end of the day.
     pub hourly_end_micros: i64,
-    /// In order.
+    /// Expected moves, in order.
     pub moves: Vec<LaterMove>,
-    /// What is still refused at the end, in sentences.
+    /// Messages describing moves still blocked at the end of the day.
     pub refused: Vec<String>,
-    /// What stands then.
+    /// Splits at the end of the day.
     pub end: Vec<SplitLine>,
 }
 
-/// A move for money that would begin.
+/// A cost move expected to start later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LaterMove {
-    /// In time of prices.
+    /// Delay in pricing time.
     pub after_ms: u64,
-    /// `payroll/eu`.
+    /// Class name, such as `payroll/eu`.
     pub class: String,
     /// The client group.
     pub group: String,
-    /// Where to, and on what evidence.
+    /// The move's target and evidence.
     pub ruling: RulingLine,
 }
 
-/// Reads `azure/westeurope=3x` as the place, and the per cent of its price now.
+/// Parses `azure/westeurope=3x` into a location and a percentage of its current price.
 ///
 /// # Errors
-/// In words, with the form that is wanted.
+/// Returns a message that shows the expected format.
 pub fn repriced(text: &str) -> Result<(String, u32), String> {
     let read = || {
         let (place, factor) = text.strip_suffix('x')?.split_once('=')?;
@@ -302,7 +304,7 @@ pub fn repriced(text: &str) -> Result<(String, u32), String> {
         (named && digits(whole, 3) && digits(part, 2)).then(|| (place.to_owned(), per_cent))
     };
     read().ok_or_else(|| {
-        format!("`{text}` is no price: write a place and 0x to 999.99x, as azure/westeurope=3x or aws=0.5x")
+        format!("invalid price `{text}`: expected a provider or region and a factor from 0x to 999.99x, such as azure/westeurope=3x or aws=0.5x")
     })
 }
 

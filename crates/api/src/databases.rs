@@ -1,4 +1,4 @@
-//! Replicated databases: who writes, how far the others are, and why nobody is promoted.
+//! API types for replicated databases: the primary, replication lag, and failover blockers.
 
 use crate::EventLine;
 use crate::tokens::Role;
@@ -11,95 +11,97 @@ use utoipa::ToSchema;
 pub struct Databases {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Every database whose failover the server drives.
+    /// Every database whose failover the server manages.
     pub databases: Vec<DatabaseLine>,
 }
 
 /// One database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DatabaseLine {
-    /// Its name.
+    /// Database name.
     pub name: String,
-    /// `steady`, `fencing`, `promoting`, `routing`, `rebuilding` or `blocked`; `unread` until its record is known.
+    /// `steady`, `fencing`, `promoting`, `routing`, `rebuilding` or `blocked`; `unread` until its record is loaded.
     pub phase: String,
-    /// Rises with every failover.
+    /// Increases with every failover.
     pub epoch: u64,
-    /// The member that serves writers, or did so last; absent after a restore of the store.
+    /// The current or most recent primary; absent after the store is restored from a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<String>,
-    /// Why the record cannot be read now: the rest is as it was read last.
+    /// Error reading the record. If present, the other fields show the last known state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
-    /// All that speaks against a new primary; where the database is not blocked, its primary is down and left alone for that.
+    /// Everything that blocks a promotion. If the phase is not `blocked`, the primary is down and these prevent a
+    /// failover from starting.
     pub obstacles: Vec<ObstacleLine>,
-    /// The smallest set of facts that would lift it.
+    /// The smallest set of changes that would unblock promotion.
     pub lifted_by: Vec<String>,
-    /// The members that are configured.
+    /// Configured members.
     pub members: Vec<ReplicaLine>,
-    /// A primary holds its lease, and enough standbys follow it for writes to be acknowledged.
+    /// Whether a primary holds its lease and has enough standbys to acknowledge writes.
     #[serde(default)]
     pub serves: bool,
-    /// How many standbys hold a write before it is acknowledged; 0: replication is asynchronous.
+    /// Number of standbys that must have a write before it is acknowledged; 0 for asynchronous replication.
     #[serde(default)]
     pub writes_wait_for: u8,
-    /// While there is a primary: what would speak against each standby if it stopped now.
+    /// Blockers each standby would face if the current primary stopped now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outlook: Vec<ObstacleLine>,
-    /// What puts it at risk, a sentence each.
+    /// One message per current risk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub risks: Vec<String>,
-    /// The newest promotion; absent if there never was one.
+    /// The latest promotion, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_promotion: Option<PromotionLine>,
-    /// Where its TCP routes lead and how many proxies have followed, a sentence each.
+    /// One message per TCP route: its target and how many proxies have applied it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<String>,
-    /// The newest failover in the journal's order: verdicts on its places, moves of traffic, fence, promotion and routes.
+    /// Events of the latest failover in journal order: verdicts, traffic moves, fencing, promotion and route changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timeline: Vec<EventLine>,
 }
 
-/// One promotion, as it was decided.
+/// A recorded promotion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PromotionLine {
-    /// Of the new primary.
+    /// Epoch of the new primary.
     pub epoch: u64,
-    /// The old primary; absent after a restore of the store.
+    /// The old primary; absent after the store is restored from a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The new one.
+    /// The new primary.
     pub to: String,
-    /// A person asked for it, and nothing was lost.
+    /// Whether this was an operator-requested switchover without data loss.
     pub planned: bool,
     /// `confirmed-stop`, `lease-waited-out` or `routes-cut`.
     pub fence_proof: String,
-    /// Bytes of log that may be lost, if the load did not rise above its recent peak; absent: unknown.
+    /// Maximum bytes of log lost, assuming load stayed within its recent peak; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bound_bytes: Option<u64>,
-    /// The writes of so many milliseconds may be lost; 0: none; absent: unknown.
+    /// Maximum window of lost writes in milliseconds; 0 for no loss, absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bound_ms: Option<u64>,
-    /// Where something may be lost: all that was acknowledged before is kept. Milliseconds since 1970 by the old primary's clock.
+    /// If writes may be lost, all writes acknowledged before this time are safe. Unix milliseconds on the old primary's
+    /// clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safe_until_ms: Option<i64>,
-    /// What spoke against the other members.
+    /// Reasons the other members were not chosen.
     pub passed_over: Vec<ObstacleLine>,
 }
 
 impl PromotionLine {
-    /// Who followed whom, by which proof, at what loss; without full stop.
+    /// Describes the old and new primary, the fence proof and the possible loss, without a final period.
     #[must_use]
     pub fn sentence(&self) -> String {
         let loss = match self.bound_ms.zip(self.bound_bytes) {
             Some((0, _)) => "no acknowledged write is lost".to_owned(),
             Some((ms, bytes)) => format!(
-                "the writes of at most {} may be lost, {bytes} bytes of log at the recent peak rate",
+                "up to {} of writes may be lost, {bytes} bytes of log at the recent peak rate",
                 Millis(ms)
             ),
-            None => "nobody can say how much is lost".to_owned(),
+            None => "the amount of data lost is unknown".to_owned(),
         };
         let from = self.from.as_deref().unwrap_or("an unknown primary");
-        format!("{} follows {from} in epoch {}; fence: {}; {loss}", self.to, self.epoch, self.fence_proof)
+        format!("{} replaces {from} in epoch {}; fence: {}; {loss}", self.to, self.epoch, self.fence_proof)
     }
 }
 
@@ -107,50 +109,50 @@ impl PromotionLine {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DatabaseRequest {
-    /// What is wanted.
+    /// The command to run.
     pub order: DatabaseOrder,
-    /// Why; stands in the audit.
+    /// Reason, recorded in the audit log.
     pub reason: String,
-    /// Only say what would happen.
+    /// Preview the result without changing anything.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// How a database is to come by another primary. A place is a member, a region or a provider.
+/// A command that changes a database's primary. A target is a member, a region or a provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "snake_case")]
 pub enum DatabaseOrder {
-    /// The primary hands over.
+    /// Planned handover from a working primary.
     Switchover {
-        /// To this place.
+        /// Target member, region or provider.
         to: String,
     },
-    /// A database without a working primary gets one.
+    /// Promotes a standby when there is no working primary.
     Promote {
-        /// At this place; absent: the best member.
+        /// Target member, region or provider; defaults to the best member.
         to: Option<String>,
-        /// The loss that is accepted beyond the lag limit.
+        /// Data loss accepted beyond the lag limit.
         break_glass: Option<AcceptedLoss>,
     },
-    /// After a restore of the store: members that cannot be heard are destroyed, and never come back as they were.
+    /// After a store restore, attests that unreachable members are destroyed and will never return with their old data.
     Vouch {
-        /// Their names.
+        /// Names of the destroyed members.
         destroyed: Vec<String>,
     },
 }
 
-/// What a break-glass accepts.
+/// Data loss accepted by a break-glass promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AcceptedLoss {
-    /// A lag of so many milliseconds.
+    /// Replication lag of up to this many milliseconds.
     UpToMs(u64),
-    /// Whatever is missing.
+    /// Any amount of loss.
     Unknown,
 }
 
 impl DatabaseRequest {
-    /// Who may ask: what can lose data is for an admin.
+    /// Required role. Commands that can lose data need admin.
     #[must_use]
     pub fn role(&self) -> Role {
         match self.order {
@@ -160,13 +162,13 @@ impl DatabaseRequest {
         }
     }
 
-    /// As the audit calls it.
+    /// Describes the request for the audit log.
     #[must_use]
     pub fn noun(&self, database: &str) -> String {
         let noun = match &self.order {
             DatabaseOrder::Switchover { to } => format!("a switchover of {database} to {to}"),
             DatabaseOrder::Vouch { destroyed } => {
-                format!("a recovery of {database} without {}, vouched for as destroyed", destroyed.join(", "))
+                format!("a recovery of {database} without {}, attested as destroyed", destroyed.join(", "))
             }
             DatabaseOrder::Promote { to, break_glass } => {
                 let glass = match break_glass {
@@ -181,32 +183,32 @@ impl DatabaseRequest {
     }
 }
 
-/// What an order has begun, or would.
+/// The result or preview of a database command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DatabaseAnswer {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// The epoch in which the new primary is to serve; absent: the primary is where it is wanted.
+    /// Epoch of the new primary; absent if the primary is already at the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
-    /// Who that is; absent: it is chosen once the fence is proven.
+    /// The new primary; absent if it will be chosen after fencing is proven.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// What happens, in order.
+    /// Steps, in order.
     pub steps: Vec<String>,
 }
 
-/// One thing that speaks against a new primary.
+/// A condition that blocks promotion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ObstacleLine {
-    /// The member that it speaks against; absent: against all.
+    /// The blocked member; absent if all members are blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// What it is.
+    /// Description of the blocker.
     pub why: String,
-    /// What would lift it.
+    /// How to clear the blocker.
     pub lift: String,
-    /// The page that says what to do: `tidegate explain runbook NAME`.
+    /// Runbook name, for `tidegate explain runbook NAME`.
     #[serde(default)]
     pub runbook: String,
 }
@@ -214,27 +216,27 @@ pub struct ObstacleLine {
 /// One member of a database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaLine {
-    /// Its name.
+    /// Member name.
     pub name: String,
-    /// Its number, by which logs call it.
+    /// Member number, as used in logs.
     pub number: u8,
-    /// Its region in the fleet.
+    /// The member's region.
     pub region: String,
-    /// The verdict on it: `healthy`, `degraded`, `down`, `unknown`.
+    /// Health verdict: `healthy`, `degraded`, `down` or `unknown`.
     pub health: String,
-    /// `primary`, `standby` or `nothing`, by its agent's last answer; `unheard` if there was none.
+    /// Role last reported by its agent: `primary`, `standby` or `nothing`; `unheard` if the agent has not reported.
     pub runs: String,
-    /// Whether the primary counts it: nobody else may follow the primary.
+    /// Whether the primary counts this member as a standby. Only counted members can succeed the primary.
     pub counted: bool,
-    /// Whether it had a lease when it answered last.
+    /// Whether it held a lease at its last report.
     pub leased: bool,
-    /// How far its log is, as in `0/3000148 on timeline 1`.
+    /// Log position, such as `0/3000148 on timeline 1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
-    /// How old the newest write is that a standby surely holds, in milliseconds; up to a second more than it is.
+    /// Age of the latest write the standby is known to have, in milliseconds. May overestimate by up to one second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_ms: Option<u64>,
-    /// Since its agent answered last, in milliseconds.
+    /// Milliseconds since its agent last responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard_ms: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! What the OpenAPI document says of every path alike: the token, the role it needs, the refusals.
+//! Adds authentication, the required role and error responses to every path in the OpenAPI document.
 
 use crate::{ApiError, Code};
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use utoipa::{Modify, PartialSchema, ToSchema};
 /// Name of the security scheme.
 const TOKEN: &str = "token";
 
-/// Adds it to a document that has the paths.
+/// Modifier for a document whose paths are already defined.
 #[derive(Debug, Clone, Copy)]
 pub struct Common;
 
@@ -25,7 +25,7 @@ impl Modify for Common {
                 say(path, read, false);
             }
             if let Some(post) = &mut item.post {
-                // A replay costs work and changes nothing: it is a read that answers to POST.
+                // Replay uses POST because it is expensive, but it changes nothing.
                 say(path, post, !path.ends_with("/replay"));
             }
         }
@@ -54,7 +54,7 @@ fn say(path: &str, operation: &mut Operation, writes: bool) {
     }
 }
 
-/// The statuses that may come instead of the answer.
+/// Error statuses that the operation can return.
 fn refusals(path: &str, operation: &Operation, writes: bool) -> BTreeSet<u16> {
     let mut all = BTreeSet::from([401, 503]);
     if operation.parameters.is_some() || operation.request_body.is_some() {
@@ -63,7 +63,7 @@ fn refusals(path: &str, operation: &Operation, writes: bool) -> BTreeSet<u16> {
     if writes {
         all.extend([403, 409, 507]);
     }
-    // Something is named that may not be there.
+    // The request names something that may not exist.
     if path.contains('{')
         || matches!(path, "/v1/plan" | "/v1/cost/report")
         || (writes && matches!(path, "/v1/drains" | "/v1/restores" | "/v1/joins" | "/v1/notices"))

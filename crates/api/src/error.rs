@@ -1,37 +1,37 @@
-//! Errors: one catalogue of codes, a page each under `docs/errors/`.
+//! The catalogue of error codes. Each code has a page in `docs/errors/`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 macro_rules! catalogue {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $status:literal, $exit:literal, $title:literal;)*) => {
-        /// A code of the catalogue.
+        /// An API error code.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Code {$($(#[$doc])* $name,)*}
         impl Code {
             /// Every code, in order.
             pub const ALL: &'static [Code] = &[$(Code::$name,)*];
-            /// `TG-1001`.
+            /// The code as text, such as `TG-1001`.
             #[must_use]
             pub fn text(self) -> &'static str {
                 match self {$(Code::$name => concat!("TG-", $number),)*}
             }
-            /// HTTP status that carries it.
+            /// HTTP status of the response.
             #[must_use]
             pub fn status(self) -> u16 {
                 match self {$(Code::$name => $status,)*}
             }
-            /// Exit code of the command line: 1 failed, 2 usage, 3 changes pending, 4 denied by policy, 5 timed out, 6 unsafe.
+            /// CLI exit code: 1 failed, 2 usage, 3 changes pending, 4 denied by policy, 5 timed out, 6 unsafe.
             #[must_use]
             pub fn exit(self) -> u8 {
                 match self {$(Code::$name => $exit,)*}
             }
-            /// One line.
+            /// One-line summary.
             #[must_use]
             pub fn title(self) -> &'static str {
                 match self {$(Code::$name => $title,)*}
             }
-            /// The code so written.
+            /// Parses a code such as `TG-1001`.
             #[must_use]
             pub fn parse(text: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|c| c.text() == text)
@@ -43,47 +43,47 @@ macro_rules! catalogue {
 catalogue! {
     /// No token, or one that is unknown or expired.
     Unauthenticated = "1001", 401, 1, "no valid token";
-    /// The token's role may not do this.
+    /// The token's role lacks permission.
     Forbidden = "1002", 403, 1, "the token's role may not do this";
-    /// A field of the request is wrong.
-    BadRequest = "1003", 400, 2, "a field of the request is wrong";
-    /// Nothing of that name.
-    NotFound = "1004", 404, 2, "nothing of that name";
-    /// The path exists, not for this method.
-    MethodNotAllowed = "1006", 405, 2, "the path does not take this method";
+    /// A request field is invalid.
+    BadRequest = "1003", 400, 2, "a request field is invalid";
+    /// The named object does not exist.
+    NotFound = "1004", 404, 2, "not found";
+    /// The path does not support this method.
+    MethodNotAllowed = "1006", 405, 2, "method not allowed for this path";
     /// The server has not loaded its store or its configuration yet.
     NotReady = "1005", 503, 1, "the server is not ready yet";
-    /// Another server decides; this one follows it.
-    Follows = "1007", 421, 1, "this server follows another";
+    /// This server is a follower; the request must go to the leader.
+    Follows = "1007", 421, 1, "this server is not the leader";
     /// A drain would break a safety rule.
     DrainRefused = "2001", 409, 6, "the drain would break a safety rule";
     /// A reload would drop a class or too many endpoints.
     ReloadRefused = "2002", 409, 6, "the reload would remove too much";
-    /// The configuration has faults.
-    ConfigFaults = "2003", 422, 1, "the configuration has faults";
-    /// Policy does not compile, or does not answer.
-    PolicyFaults = "2004", 422, 4, "the policy has faults";
+    /// The configuration is invalid.
+    ConfigFaults = "2003", 422, 1, "the configuration is invalid";
+    /// The policy fails to compile or evaluate.
+    PolicyFaults = "2004", 422, 4, "the policy is invalid";
     /// A loss has no authorised plan under the new revision.
     GapRefused = "2005", 409, 6, "a loss would have no authorised plan";
-    /// A wider drain stands over what is to be restored.
-    RestoreRefused = "2006", 409, 6, "a wider drain stands over the place";
-    /// As many drains stand as can be kept.
-    TooManyDrains = "2007", 409, 6, "too many drains stand";
-    /// The plan that a request leads to did not pass the independent check.
+    /// A broader drain covers the location to restore.
+    RestoreRefused = "2006", 409, 6, "a broader drain is still active";
+    /// The limit on active drains is reached.
+    TooManyDrains = "2007", 409, 6, "too many active drains";
+    /// The resulting plan failed the independent check.
     PlanRefused = "2008", 409, 6, "the plan did not pass its check";
-    /// Another configuration was taken since this one was compared with what stood.
-    ReloadRaced = "2009", 409, 1, "another configuration was taken meanwhile";
-    /// One edge is trying a configuration; a second one waits until that has ended.
-    OnTrial = "2010", 409, 1, "another configuration is being tried";
-    /// No edge, or not the named one, can try a configuration before all others.
-    NobodyTries = "2011", 409, 1, "no edge can try the configuration";
-    /// The edge that tried a configuration refused it, or fared worse: it was taken back.
+    /// The active configuration changed after this one was compared with it.
+    ReloadRaced = "2009", 409, 1, "another configuration was applied concurrently";
+    /// A canary is running, and only one can run at a time.
+    OnTrial = "2010", 409, 1, "a canary is already running";
+    /// No edge, or not the requested one, can be the canary.
+    NobodyTries = "2011", 409, 1, "no edge can run the canary";
+    /// The canary edge rejected the configuration or performed worse, so it was rolled back.
     RolledBack = "2012", 409, 1, "the configuration was rolled back";
-    /// No member may become primary as it was asked.
-    PromotionRefused = "2013", 409, 6, "the database gets no such primary";
-    /// The data may not be where the wanted primary stands.
-    PlaceForbidden = "2014", 409, 4, "the database's data may not be there";
-    /// The store refuses writes that are not for safety.
+    /// No member can be promoted as requested.
+    PromotionRefused = "2013", 409, 6, "no member can be promoted as requested";
+    /// Data residency forbids the requested primary's location.
+    PlaceForbidden = "2014", 409, 4, "residency forbids the database in that location";
+    /// The store accepts only writes needed for safety.
     StoreFull = "3001", 507, 1, "the store is full";
     /// The store did not answer.
     StoreUnavailable = "3002", 503, 1, "the store did not answer";
@@ -91,35 +91,35 @@ catalogue! {
     ReplayDiffers = "3003", 409, 1, "the decision does not replay to the same bytes";
     /// The hash chain of the journal is broken.
     ChainBroken = "3004", 409, 1, "the journal's hash chain is broken";
-    /// Something that should not happen.
+    /// An unexpected internal error.
     Internal = "9001", 500, 1, "the server failed";
 }
 
-/// The body of every refusal.
+/// The body of every error response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApiError {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// `TG-2001`; its page is `docs/errors/TG-2001.md`.
+    /// Error code, such as `TG-2001`, documented in `docs/errors/TG-2001.md`.
     pub code: String,
-    /// What is the matter, with names and numbers.
+    /// Description of the error.
     pub message: String,
-    /// What would lift it.
+    /// How to resolve the error.
     pub lift: String,
     /// Whether anything changed before it failed.
     pub state_changed: bool,
     /// Whether the same request may succeed later.
     pub retry: bool,
-    /// Single faults, where there are several.
+    /// Individual errors, if there are several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<String>,
-    /// Operator API of the server to ask instead.
+    /// Operator API of the server to retry against.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elsewhere: Option<String>,
 }
 
 impl ApiError {
-    /// A refusal that changed nothing and that only another request can lift.
+    /// Creates a non-retryable error for a request that changed nothing.
     #[must_use]
     pub fn new(code: Code, message: impl Into<String>, lift: impl Into<String>) -> Self {
         Self {
@@ -133,25 +133,25 @@ impl ApiError {
             elsewhere: None,
         }
     }
-    /// The same, worth trying again.
+    /// Marks the error as retryable.
     #[must_use]
     pub fn retryable(mut self) -> Self {
         self.retry = true;
         self
     }
-    /// With single faults.
+    /// Attaches individual errors.
     #[must_use]
     pub fn with_details(mut self, details: Vec<String>) -> Self {
         self.details = details;
         self
     }
-    /// With the server that can say yes.
+    /// Attaches the server to retry against.
     #[must_use]
     pub fn with_elsewhere(mut self, elsewhere: Option<String>) -> Self {
         self.elsewhere = elsewhere;
         self
     }
-    /// The catalogue's entry; `Internal` for a code of a newer server.
+    /// Returns the code, or `Internal` for an unknown code from a newer server.
     #[must_use]
     pub fn catalogued(&self) -> Code {
         Code::parse(&self.code).unwrap_or(Code::Internal)

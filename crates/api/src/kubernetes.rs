@@ -9,18 +9,18 @@ use utoipa::ToSchema;
 pub struct Clusters {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// By name.
+    /// Clusters, sorted by name.
     pub clusters: Vec<ClusterLine>,
 }
 
 /// One Kubernetes cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterLine {
-    /// Its name.
+    /// Cluster name.
     pub name: String,
     /// `provider/region`.
     pub region: String,
-    /// Its country.
+    /// The cluster's country.
     pub jurisdiction: String,
     /// `gateway` or `pods`.
     pub reach: String,
@@ -28,13 +28,13 @@ pub struct ClusterLine {
     pub state: String,
     /// The time since its API last answered, or since this server began to wait for it.
     pub api_age_ms: u64,
-    /// The agent's explanation why the API does not answer; empty if it does.
+    /// Error reported by the agent if the API is unreachable; otherwise empty.
     pub api_error: String,
-    /// Empty if no agent has connected.
+    /// Agent version; empty if no agent has connected.
     pub agent_version: String,
-    /// The configured limit.
+    /// Configured pod limit.
     pub pods_max: u32,
-    /// The replicas that Tidegate wants there.
+    /// Desired replicas in this cluster.
     pub wanted: u32,
     /// Ready pods of the configured workloads, as last reported.
     pub ready: u32,
@@ -45,13 +45,13 @@ pub struct ClusterLine {
 /// Unrequested capacity of the ready, schedulable nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FreeCapacity {
-    /// The number of such nodes.
+    /// Number of ready, schedulable nodes.
     pub nodes: u32,
-    /// Pod slots.
+    /// Free pod slots.
     pub pods: u32,
-    /// Thousandths of a core.
+    /// Free CPU in millicores.
     pub cpu_millis: u64,
-    /// Bytes.
+    /// Free memory in bytes.
     pub memory_bytes: u64,
 }
 
@@ -60,7 +60,7 @@ pub struct FreeCapacity {
 pub struct Workloads {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// By name.
+    /// Workloads, sorted by name.
     pub workloads: Vec<WorkloadLine>,
 }
 
@@ -69,7 +69,7 @@ pub struct Workloads {
 pub struct WorkloadLine {
     /// The name of its Placement.
     pub name: String,
-    /// The classes whose residency binds it.
+    /// Classes whose residency rules apply to it.
     pub classes: Vec<String>,
     /// The Deployment's namespace.
     pub namespace: String,
@@ -77,9 +77,9 @@ pub struct WorkloadLine {
     pub deployment: String,
     /// `tidegate`, `hpa`, `keda` or `nobody`.
     pub scaled_by: String,
-    /// How it is sized, as text.
+    /// Description of how it is sized.
     pub sizing: String,
-    /// What moves of its traffic wait for, as text.
+    /// Conditions that its traffic moves are waiting for.
     pub waits: Vec<String>,
     /// The clusters that may run it, and the forbidden ones that are watched.
     pub clusters: Vec<PodPoolLine>,
@@ -117,7 +117,7 @@ pub struct PodPoolLine {
     pub state: String,
     /// The state, explained.
     pub reason: String,
-    /// What is wrong, each with its fix.
+    /// Current problems, each with its fix.
     pub problems: Vec<ProblemLine>,
 }
 
@@ -151,7 +151,7 @@ pub struct PodStartLine {
 }
 
 impl PodStartLine {
-    /// The lines of `starts`.
+    /// Converts `starts` to API lines.
     #[must_use]
     pub fn all(fleet: &Fleet, starts: &[PodStart]) -> Vec<Self> {
         let line = |start: &PodStart| {

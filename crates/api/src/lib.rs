@@ -1,7 +1,6 @@
-//! The operator API's types, shared by the server, the command line and the stage.
+//! Operator API types, shared by the server, the CLI and the test harness: JSON bodies, error codes and access tokens.
 //!
-//! Owns the JSON shapes, the catalogue of error codes and the tokens of those who may ask; refuses to know how anything is decided. Every body carries
-//! `api_version`; a field may be added within a version, none renamed or removed.
+//! Every body carries `api_version`. Within a version, fields may be added but never renamed or removed.
 
 pub mod checks;
 pub mod cost;
@@ -24,5 +23,5 @@ pub use read::*;
 pub use rollouts::*;
 pub use write::*;
 
-/// Version that every answer names.
+/// API version included in every response.
 pub const VERSION: &str = "tidegate/v1";

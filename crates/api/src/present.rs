@@ -1,7 +1,5 @@
-//! Who is there, of which version, and whose clock is off: servers and probers by their own word.
-//!
-//! Owns the comparison, for the server's checks and metrics and for the command alike. Refuses to look: who is asked is the
-//! caller's matter.
+//! Compares the versions and clocks that servers and probers report. Shared by the server's checks and metrics and by
+//! the CLI.
 
 use crate::ServerLine;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A server or a prober.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Present {
-    /// Its name.
     pub name: String,
-    /// The version of its program; empty: it has not said it.
+    /// Program version; empty if not reported.
     pub version: String,
-    /// By how much its clock is ahead of the one of the server that was asked, and by how much that may be wrong, milliseconds.
+    /// Clock offset from the queried server and its margin of error, in milliseconds.
     pub ahead: Option<(i64, u64)>,
 }
 
@@ -24,18 +21,18 @@ impl From<&ServerLine> for Present {
     }
 }
 
-/// The two whose clocks differ most.
+/// The two components whose clocks differ most.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Apart {
-    /// Whose is ahead.
+    /// The component whose clock is ahead.
     pub fast: String,
-    /// Whose is behind.
+    /// The component whose clock is behind.
     pub slow: String,
-    /// By how much at the least, milliseconds: what the measuring may be wrong by is taken off.
+    /// Minimum skew in milliseconds, after subtracting measurement error.
     pub ms: u64,
 }
 
-/// How far the clocks are apart.
+/// Finds the largest clock skew between any two components.
 #[must_use]
 pub fn clocks_apart(all: &[Present]) -> Apart {
     let least = |p: &Present, sign: i64| {
@@ -51,7 +48,7 @@ pub fn clocks_apart(all: &[Present]) -> Apart {
     Apart { fast: fast.name.clone(), slow: slow.name.clone(), ms }
 }
 
-/// Who runs which version.
+/// Groups component names by version.
 #[must_use]
 pub fn versions(all: &[Present]) -> BTreeMap<&str, BTreeSet<&str>> {
     let mut found: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -61,7 +58,7 @@ pub fn versions(all: &[Present]) -> BTreeMap<&str, BTreeSet<&str>> {
     found
 }
 
-/// `0.1.0 (9 of them), 0.2.0 (server-2, aws-1)`.
+/// Summarizes versions, such as `0.1.0 (9 of them), 0.2.0 (server-2, aws-1)`.
 #[must_use]
 pub fn versions_sentence(all: &[Present]) -> String {
     let versions = versions(all);

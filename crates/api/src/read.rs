@@ -1,25 +1,26 @@
-//! What can be read.
+//! Response types of the read-only endpoints.
 
 use crate::DrainState;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// `GET /v1/status`: is anything down, who decided, is automation on, what is it waiting for, what is not protected.
+/// `GET /v1/status`: outages, the latest decision, automation state, pending moves and unprotected failure scenarios.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Status {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Version of the server's program.
+    /// Server version.
     pub server_version: String,
-    /// `ok`, `degraded`, `outage`, or `alarm`: also where the store is not well or nobody drives.
+    /// `ok`, `degraded`, `outage` or `alarm`. An unhealthy store or a missing leader also gives `alarm`.
     pub summary: String,
-    /// What is Down or Degraded, providers first: `provider aws`, `region aws/us-east-1`, `place payroll in aws/us-east-1`.
+    /// Everything that is down or degraded, providers first: `provider aws`, `region aws/us-east-1`,
+    /// `place payroll in aws/us-east-1`.
     pub unwell: Vec<Unwell>,
     /// The newest committed decision.
     pub decision: Option<DecisionLine>,
     /// Term of this server.
     pub term: u64,
-    /// Where several servers share a store: which one drives. Absent where this one has its store alone.
+    /// The leader among servers that share a store; absent for a single server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub driver: Option<DriverState>,
     /// Generation of the committed plan.
@@ -28,35 +29,35 @@ pub struct Status {
     pub fleet: String,
     /// Policy bundle, first 12 hex digits.
     pub policy: String,
-    /// Automation for safety: `on` or why not.
+    /// State of safety automation.
     pub automation_safety: SwitchState,
-    /// Automation for economic moves and failback.
+    /// State of automation for cost moves and failback.
     pub automation_economic: SwitchState,
-    /// Standing drains.
+    /// Active drains.
     pub drains: Vec<DrainState>,
-    /// What the plan waits for, in sentences.
+    /// Conditions that the plan is waiting for.
     pub waits: Vec<String>,
-    /// Alarms, in sentences.
+    /// Active alarms.
     pub alarms: Vec<String>,
-    /// Losses that have no plan without shedding or worse, in sentences.
+    /// Failure scenarios that would shed traffic or have no plan.
     pub unprotected: Vec<String>,
-    /// Vantages eligible and configured.
+    /// Vantages eligible to vote.
     pub vantages_eligible: u32,
     /// Configured vantages.
     pub vantages_configured: u32,
-    /// Edges connected, at whichever server.
+    /// Edges connected to any server.
     pub edges: u32,
     /// Edges that have acknowledged the committed generation.
     pub edges_acked: u32,
-    /// Part of the demand that is shed, per class, in basis points, where not zero.
+    /// Share of demand being shed, for each class that sheds any.
     pub shed: Vec<ClassShare>,
-    /// The server speaks plain text beyond loopback.
+    /// Whether the server uses plaintext on a non-loopback address.
     pub insecure_plaintext: bool,
-    /// State of the store: `ok`, or what it refuses and why.
+    /// Store status: `ok`, or a description of the problem.
     pub store: String,
     /// Age of the last cycle in milliseconds.
     pub last_cycle_age_ms: u64,
-    /// Feeds, prices, budgets and notices in a line; absent where there are none.
+    /// One-line summary of feeds, prices, budgets and eviction notices; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<String>,
 }
@@ -64,56 +65,56 @@ pub struct Status {
 /// A class and a share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClassShare {
-    /// `payroll/open`.
+    /// Class name, such as `payroll/open`.
     pub class: String,
     /// Client group.
     pub group: String,
-    /// Basis points.
+    /// Share in basis points.
     pub share_bps: u16,
 }
 
-/// Something that is not well.
+/// An unhealthy subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Unwell {
-    /// `provider aws`.
+    /// The subject, such as `provider aws`.
     pub what: String,
-    /// `down`, `degraded`, `unknown`; of a provider's API `in trouble`, of the gossip `cut`.
+    /// `down`, `degraded` or `unknown`; `in trouble` for a provider's API; `cut` for the gossip.
     pub health: String,
-    /// For how long, milliseconds.
+    /// Time in this state, in milliseconds.
     pub for_ms: u64,
-    /// `7 of 8 eligible, 7 agree, from azure, gcp and outside`.
+    /// Summary of the votes, such as `7 of 8 eligible, 7 agree, from azure, gcp and outside`.
     pub evidence: String,
 }
 
-/// State of one half of the automation switch.
+/// State of one kind of automation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SwitchState {
-    /// Whether it acts.
+    /// Whether it is enabled.
     pub on: bool,
-    /// Why not.
+    /// Reason it was paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Who switched it off.
+    /// The operator who paused it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// Wall clock of its end, milliseconds since 1970.
+    /// End of the pause, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<i64>,
 }
 
-/// Which of several servers drives.
+/// The current leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DriverState {
-    /// Whether it is the one that was asked.
+    /// Whether the queried server is the leader.
     pub here: bool,
-    /// Its name; empty: nobody drives now.
+    /// The leader's name; empty if there is no leader.
     pub name: String,
-    /// Its operator API.
+    /// The leader's operator API.
     pub api: String,
 }
 
 impl DriverState {
-    /// Whether the server that was asked has seen nobody drive for some seconds.
+    /// Whether the queried server has seen no leader for several seconds.
     #[must_use]
     pub fn is_nobody(&self) -> bool {
         !self.here && self.name.is_empty()
@@ -123,13 +124,13 @@ impl DriverState {
 /// A decision in one line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DecisionLine {
-    /// Its id.
+    /// Decision ID.
     pub id: u64,
-    /// Wall clock, milliseconds since 1970.
+    /// Time of the decision, in Unix milliseconds.
     pub at_ms: i64,
     /// Generation that it committed.
     pub generation: u64,
-    /// `safety: payroll/eu at edge-de left aws/eu-central-1 (down)`.
+    /// Summary, such as `safety: payroll/eu at edge-de left aws/eu-central-1 (down)`.
     pub summary: String,
 }
 
@@ -138,26 +139,26 @@ pub struct DecisionLine {
 pub struct Verdicts {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Providers, regions, endpoints.
+    /// Verdicts on providers, regions and endpoints.
     pub verdicts: Vec<VerdictLine>,
-    /// What was found besides: probers that are cut off, a gossip that is cut, providers whose own API is in trouble,
-    /// regions that some clients do not reach, places where the edges' own requests fail.
+    /// Other findings: isolated probers, gossip partitions, impaired provider APIs, regions that some clients cannot
+    /// reach, and locations where the edges' requests fail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<FindingLine>,
 }
 
-/// Something that was found and is no verdict on a place for all.
+/// An observation that is not a fleet-wide verdict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FindingLine {
     /// `prober`, `gossip`, `api`, `path`, `place`.
     pub kind: String,
-    /// `aws-1`, `from edge-de to aws/us-east-1`.
+    /// The subject, such as `aws-1` or `from edge-de to aws/us-east-1`.
     pub name: String,
     /// `cut off`, `cut`, `in trouble`, `failing`, `erring`, `slow`.
     pub finding: String,
-    /// Since how long, milliseconds.
+    /// Time in this state, in milliseconds.
     pub for_ms: u64,
-    /// In words.
+    /// Description of the evidence.
     pub evidence: String,
 }
 
@@ -166,21 +167,21 @@ pub struct FindingLine {
 pub struct VerdictLine {
     /// `provider`, `region` or `endpoint`.
     pub kind: String,
-    /// Its name.
+    /// Name of the subject.
     pub name: String,
     /// `healthy`, `degraded`, `down`, `unknown`.
     pub health: String,
-    /// Since how long, milliseconds.
+    /// Time in this state, in milliseconds.
     pub for_ms: u64,
-    /// Size of the electorate.
+    /// Number of voters.
     pub electorate: u16,
-    /// Eligible members.
+    /// Number of eligible voters.
     pub eligible: u16,
-    /// Agreeing members.
+    /// Number of voters that agree.
     pub agreeing: u16,
-    /// Providers of these.
+    /// Number of distinct providers among the agreeing voters.
     pub agreeing_providers: u16,
-    /// Single votes, where kept.
+    /// Individual votes, if recorded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub votes: Vec<VoteLine>,
 }
@@ -190,12 +191,12 @@ pub struct VerdictLine {
 pub struct VoteLine {
     /// Vantage.
     pub vantage: String,
-    /// Its place.
+    /// The vantage's location.
     pub place: String,
     /// `up`, `slow`, `user-path`, `down`, `unseen`, `stale`, `cut-off`, `self-doubt`, `other-revision`.
     pub vote: String,
-    /// Why, where it is not well to this vantage and it said so: `refused`, `time-out, no answer`, `503`; of a place what most of its
-    /// endpoints have.
+    /// Failure reason reported by the vantage, such as `refused`, `time-out, no answer` or `503`. For a location, the
+    /// most common reason among its endpoints.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// Age of its report in milliseconds.
@@ -209,64 +210,65 @@ pub struct Members {
     pub api_version: String,
     /// Configured vantages, then other members.
     pub members: Vec<MemberLine>,
-    /// Where several servers share a store: each of them, the one that was asked first.
+    /// Servers sharing the store, starting with the queried one; absent for a single server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<ServerLine>,
 }
 
-/// One of several servers on a store, as the one that was asked sees it.
+/// A server sharing the store, as seen by the queried server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ServerLine {
-    /// Name.
+    /// Server name.
     pub name: String,
     /// Its operator API, as a URL.
     pub api: String,
-    /// Version of its program.
+    /// Program version.
     pub version: String,
-    /// Whether it drives.
+    /// Whether it is the leader.
     pub drives: bool,
-    /// `alive`; `unheard`: it is there and does not answer here, so that its edges are not known; `silent`: it is not there.
+    /// `alive`; `unheard` if it is running but unreachable from here, so its edges are unknown; `silent` if it is not
+    /// running.
     pub state: String,
-    /// Why it is not heard.
+    /// Reason it is unreachable.
     pub why_not: String,
-    /// Edges connected there, where that is known.
+    /// Number of edges connected to it, if known.
     pub edges: u32,
-    /// The generation that it serves, as it said last.
+    /// The generation it last reported serving.
     pub generation: u64,
-    /// For how long that has been another one than here, milliseconds.
+    /// How long its generation has differed from the queried server's, in milliseconds.
     pub apart_ms: u64,
-    /// How far its clock is ahead of the one here, milliseconds; below zero: behind. None: not known.
+    /// Clock offset from the queried server in milliseconds, positive if ahead; null if unknown.
     pub ahead_ms: Option<i64>,
-    /// By how much that may be wrong: half the round trip, milliseconds.
+    /// Margin of error of the offset (half the round trip), in milliseconds.
     pub ahead_error_ms: u64,
 }
 
-/// One member of the gossip.
+/// One gossip member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberLine {
-    /// Name.
+    /// Member name.
     pub name: String,
     /// Region, or empty for a server.
     pub place: String,
-    /// `alive`, `suspect`, `down` or `never seen`: of the path to it, not of any target.
+    /// Gossip state of the member itself, not of its probe targets: `alive`, `suspect`, `down` or `never seen`.
     pub gossip: String,
-    /// Whether it votes now.
+    /// Whether it is eligible to vote.
     pub eligible: bool,
-    /// Why not.
+    /// Reason it is ineligible.
     pub why_not: String,
     /// Age of its newest report in milliseconds.
     pub report_age_ms: Option<u64>,
-    /// References reached.
+    /// Number of reference targets it reaches.
     pub references_reached: u8,
-    /// Targets it calls failing.
+    /// Number of targets it reports as failing.
     pub failing: u32,
-    /// Version of its program; empty: it has not said it.
+    /// Program version; empty if not reported.
     #[serde(default)]
     pub version: String,
-    /// By how much its clock is ahead of that of the server that was asked, milliseconds; absent: not known.
+    /// Clock offset from the queried server in milliseconds, positive if ahead; absent if unknown.
     #[serde(default)]
     pub ahead_ms: Option<i64>,
-    /// By how much that may be wrong.
+    /// Margin of error of the offset, in milliseconds.
     #[serde(default)]
     pub ahead_error_ms: u64,
 }
@@ -278,31 +280,31 @@ pub struct Edges {
     pub api_version: String,
     /// Committed generation.
     pub generation: u64,
-    /// Connected edges, those of other servers too.
+    /// Edges connected to any server.
     pub edges: Vec<EdgeLine>,
 }
 
-/// One subscriber.
+/// One xDS client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EdgeLine {
     /// Node id.
     pub node: String,
     /// Client group.
     pub group: String,
-    /// `envoy/1.40.0`.
+    /// User agent, such as `envoy/1.40.0`.
     pub agent: String,
-    /// Where it connected from.
+    /// Remote address of the connection.
     pub peer: String,
     /// The server that it is connected to.
     #[serde(default)]
     pub server: String,
-    /// `synced`, `stale`, `nacked`, `not sent`: the worst of its types.
+    /// Worst state among its resource types: `synced`, `stale`, `nacked` or `not sent`.
     pub state: String,
-    /// Per type.
+    /// State per resource type.
     pub types: Vec<EdgeType>,
 }
 
-/// One type of one subscriber.
+/// State of one resource type for one xDS client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EdgeType {
     /// `CDS`, `EDS`, `LDS`, `RDS`.
@@ -313,15 +315,15 @@ pub struct EdgeType {
     pub sent: u64,
     /// Generation last acknowledged.
     pub acked: u64,
-    /// Generation last refused, if it stands.
+    /// Generation last rejected, if the rejection is unresolved.
     pub nacked: Option<u64>,
-    /// The client's words.
+    /// Error message from the client.
     pub error: Option<String>,
-    /// Since the last answer, milliseconds.
+    /// Milliseconds since the client last responded.
     pub age_ms: Option<u64>,
 }
 
-/// `GET /v1/splits`: what every client group is told.
+/// `GET /v1/splits`: the traffic split served to each client group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Splits {
     /// `tidegate/v1`.
@@ -335,7 +337,7 @@ pub struct Splits {
 /// One split.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SplitLine {
-    /// `payroll/eu`.
+    /// Class name, such as `payroll/eu`.
     pub class: String,
     /// Client group.
     pub group: String,
@@ -350,32 +352,32 @@ pub struct SplitLine {
 /// A region and its share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RegionShare {
-    /// `aws/us-east-1`.
+    /// Region name, such as `aws/us-east-1`.
     pub region: String,
-    /// Basis points.
+    /// Share in basis points.
     pub share_bps: u16,
 }
 
-/// `GET /v1/plan?lose=PLACE,PLACE&price=PLACE=3x`: what would follow if these were lost together, at these prices.
+/// `GET /v1/plan?lose=PLACE,PLACE&price=PLACE=3x`: the result of losing these locations together, at these prices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WhatIf {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Providers and regions.
+    /// Providers and regions assumed lost.
     pub lost: Vec<String>,
-    /// The splits before it, one per class and group.
+    /// Splits before the loss, one per class and group.
     pub before: Vec<SplitLine>,
-    /// The splits after it, in the same order; empty: there is no plan, the weights would stay.
+    /// Splits after the loss, in the same order; empty if there is no plan and the weights would not change.
     pub after: Vec<SplitLine>,
-    /// What would not be served or run over a limit, in sentences; empty: the loss is covered.
+    /// Traffic that would go unserved and limits that would be exceeded; empty if the loss is covered.
     pub gaps: Vec<String>,
     /// The pods that would have to start before `after` is reached.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pod_starts: Vec<crate::PodStartLine>,
-    /// What would happen to each database that is no gap, in sentences.
+    /// The outcome for each database not listed in `gaps`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub databases: Vec<String>,
-    /// What money would do afterwards; absent where nothing is weighed.
+    /// Cost moves that would follow; absent if no class is evaluated for cost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<crate::CostOutlook>,
 }
@@ -386,23 +388,23 @@ pub struct WhatIf {
 pub struct Explanation {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// What was asked about.
+    /// The subject of the query.
     pub about: String,
-    /// The answer in a few sentences.
+    /// The explanation, as a list of messages.
     pub sentences: Vec<String>,
     /// Per class, group and region: share and reasons.
     pub places: Vec<PlaceLine>,
-    /// Verdicts that matter here, with votes.
+    /// Relevant verdicts, with votes.
     pub verdicts: Vec<VerdictLine>,
-    /// Of a provider, region or endpoint: what would make its verdict another one, in sentences.
+    /// For a provider, region or endpoint: conditions that would change its verdict.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub would_change: Vec<String>,
-    /// Of these, too: what was found of it and done with it last, the newest last.
+    /// For a provider, region or endpoint: recent events, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lately: Vec<EventLine>,
 }
 
-/// Why a place carries what it carries.
+/// A region's share of traffic and the reasons for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PlaceLine {
     /// Class.
@@ -417,7 +419,7 @@ pub struct PlaceLine {
     pub share_bps: u16,
     /// `carries`, `idle`, `excluded`.
     pub disposition: String,
-    /// Reasons in sentences, the deciding one first.
+    /// Reasons, the deciding one first.
     pub reasons: Vec<String>,
 }
 
@@ -428,7 +430,7 @@ pub struct DecisionDetail {
     pub api_version: String,
     /// The decision.
     pub line: DecisionLine,
-    /// Its moves, in sentences.
+    /// One message per traffic move.
     pub moves: Vec<String>,
     /// Term.
     pub term: u64,
@@ -436,7 +438,7 @@ pub struct DecisionDetail {
     pub fleet: String,
     /// Policy bundle in hex.
     pub policy: String,
-    /// Kernel version.
+    /// Planner version.
     pub kernel: String,
     /// Hash of the recorded input.
     pub input: String,
@@ -446,11 +448,11 @@ pub struct DecisionDetail {
     pub verdicts: Vec<VerdictLine>,
     /// Reasons at the time.
     pub places: Vec<PlaceLine>,
-    /// Whether verdicts and places below are what was decided then: false when this server's kernel, run on the recorded
-    /// input, gives other bytes than those on record.
+    /// Whether `verdicts` and `places` match the original decision. False if this server's planner produces different
+    /// output from the recorded input.
     #[serde(default = "yes")]
     pub same_kernel: bool,
-    /// Time from the decision to the last acknowledgement of all edges then connected; none while some are missing.
+    /// Time until all edges connected at the decision had acknowledged it; null while some have not.
     pub acked_after_ms: Option<u64>,
 }
 
@@ -459,11 +461,11 @@ pub struct DecisionDetail {
 pub struct Replay {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// The decision.
+    /// Decision ID.
     pub id: u64,
-    /// Whether the bytes are the same.
+    /// Whether the replayed output is byte-identical.
     pub same: bool,
-    /// The kernel that decided, where it is not the server's: then other bytes are no sign of tampering.
+    /// The original planner version, if it differs from this server's. A mismatch then does not indicate tampering.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_kernel: Option<String>,
     /// Hash on record.
@@ -474,15 +476,15 @@ pub struct Replay {
     pub bytes: u64,
 }
 
-/// A line of `GET /v1/events` (newline-delimited JSON; `?follow=true` stays open, `?from=N` starts after sequence
-/// N, out of the journal).
+/// One line of `GET /v1/events` (newline-delimited JSON). `?follow=true` keeps the stream open; `?from=N` reads the
+/// journal after sequence N.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventLine {
     /// Journal sequence.
     pub sequence: u64,
-    /// Wall clock, milliseconds since 1970.
+    /// Time of the event, in Unix milliseconds.
     pub at_ms: i64,
-    /// Monotonic nanoseconds of the server's machine, for measurements on one machine; 0 in events read back from disk.
+    /// The server host's monotonic clock in nanoseconds, for same-host measurements; 0 for events read from disk.
     pub mono_ns: u64,
     /// `verdict`, `finding`, `decision`, `acked`, `nacked`, `drain`, `restore`, `automation`, `ramp`, `config`, `join`, `api`, `alarm`,
     /// `refused`,
@@ -490,33 +492,34 @@ pub struct EventLine {
     pub kind: String,
     /// The decision that it belongs to, if any.
     pub decision: Option<u64>,
-    /// What it is about: a provider, region, class, edge.
+    /// The subject: a provider, region, class or edge.
     pub about: String,
-    /// Who, for acts of people.
+    /// The operator, for operator actions.
     pub by: Option<String>,
-    /// In a sentence.
+    /// Description of the event.
     pub text: String,
 }
 
-/// `GET /v1/audit`: acts of people, newest last. A page of the journal, its hashes checked from the page before on.
+/// `GET /v1/audit`: one page of operator actions from the journal, oldest first. Hashes are verified starting from the
+/// previous page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Audit {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Whether the hash chain holds over this page; over the whole journal if it does so on every page.
+    /// Whether the hash chain is intact on this page. The journal is intact if every page is.
     pub chain_intact: bool,
-    /// Where it breaks, in a sentence.
+    /// Description of where the chain breaks.
     pub chain_fault: Option<String>,
     /// Entries checked.
     pub entries_checked: u64,
-    /// The acts.
+    /// Operator actions.
     pub acts: Vec<EventLine>,
-    /// What to name as `after` for the next page; none: this was the last.
+    /// The `after` value for the next page; absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
 }
 
-/// `GET /v1/checks`: what `tidegate check` prints.
+/// `GET /v1/checks`: the results shown by `tidegate check`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Checks {
     /// `tidegate/v1`.
@@ -528,13 +531,13 @@ pub struct Checks {
 /// One check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CheckLine {
-    /// What is checked.
+    /// Name of the check.
     pub name: String,
     /// `ok`, `warning` or `failed`.
     pub grade: String,
-    /// What was found.
+    /// The observed result.
     pub found: String,
-    /// What to do; empty when ok.
+    /// Suggested fix; empty if the grade is `ok`.
     pub mend: String,
 }
 

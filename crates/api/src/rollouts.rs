@@ -1,4 +1,4 @@
-//! Configurations on their way: what is sent, what came of it, and what stands.
+//! API types for configuration rollouts and their history.
 
 use crate::Document;
 use serde::{Deserialize, Serialize};
@@ -9,25 +9,25 @@ use utoipa::ToSchema;
 pub struct Configuration {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Its revision: 12 hex digits.
+    /// Revision, as 12 hex digits.
     pub revision: String,
-    /// Its files.
+    /// Configuration files.
     pub documents: Vec<Document>,
 }
 
-/// `POST /v1/config/rollouts`: one edge tries the configuration, then all take it.
+/// `POST /v1/config/rollouts`: applies a configuration to one canary edge, then to all edges.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RolloutRequest {
-    /// File names and texts.
+    /// File names and contents.
     pub documents: Vec<Document>,
-    /// The revision that it was compared with: where another one stands by now, it is refused.
+    /// Expected active revision. The request fails if a different one is active.
     #[serde(default)]
     pub from: Option<String>,
-    /// The edge that tries it; none: the one whose trial costs least.
+    /// The canary edge; defaults to the one with the lowest impact.
     #[serde(default)]
     pub edge: Option<String>,
-    /// All take it at once, and nobody tries it.
+    /// Apply to all edges at once, without a canary.
     #[serde(default)]
     pub at_once: bool,
     /// Allows dropping a class or more than a quarter of the endpoints.
@@ -36,73 +36,73 @@ pub struct RolloutRequest {
     /// Allows a revision under which a loss has no authorised plan.
     #[serde(default)]
     pub accept_gap: bool,
-    /// Only say what would happen.
+    /// Preview the result without changing anything.
     #[serde(default)]
     pub dry_run: bool,
-    /// Why.
+    /// Reason, recorded in the audit log.
     pub reason: String,
 }
 
-/// Answer to it.
+/// Response to a rollout request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RolloutBegun {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Its number, for `GET /v1/config/rollouts/{id}`; 0: nothing is on its way.
+    /// Rollout ID for `GET /v1/config/rollouts/{id}`; 0 if no rollout was started.
     pub id: u64,
     /// Whether anything changed.
     pub changed: bool,
-    /// What happens, in sentences.
+    /// Messages describing the result.
     pub sentences: Vec<String>,
 }
 
-/// `POST /v1/config/withdraw`: the configuration that an edge tries is taken back.
+/// `POST /v1/config/withdraw`: rolls back the running canary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WithdrawRequest {
-    /// Which; none: whichever it is.
+    /// Rollout ID; defaults to the running rollout.
     #[serde(default)]
     pub id: Option<u64>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     pub reason: String,
 }
 
-/// One configuration that was sent: `GET /v1/config/rollouts/{id}`.
+/// `GET /v1/config/rollouts/{id}`: one rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RolloutLine {
-    /// Its number.
+    /// Rollout ID.
     pub id: u64,
-    /// When it was sent, milliseconds since 1970.
+    /// Submission time, in Unix milliseconds.
     pub at_ms: i64,
-    /// By whom.
+    /// The operator who submitted it.
     pub by: String,
-    /// Why.
+    /// The reason given.
     pub reason: String,
-    /// The revision that stood then; empty before the first.
+    /// The previously active revision; empty for the first rollout.
     pub from: String,
-    /// Its own.
+    /// The submitted revision.
     pub to: String,
-    /// Names its files, policy included, which has no part in the revision: 12 hex digits.
+    /// Hash of the files, as 12 hex digits. Unlike the revision, it includes the policy.
     pub documents: String,
-    /// What it changes, in lines.
+    /// One line per change.
     pub changes: Vec<String>,
-    /// The edge that tries it, or tried it; empty: all had it at once.
+    /// The canary edge; empty if all edges were updated at once.
     pub edge: String,
     /// `trying`, `watched`, `taken`, `rolled back`.
     pub stage: String,
-    /// Why it is there.
+    /// Reason for the current stage.
     pub why: String,
-    /// When it was taken by all or taken back.
+    /// Time it was applied to all edges or rolled back, in Unix milliseconds.
     pub ended_ms: Option<i64>,
-    /// Whether this is what runs.
+    /// Whether this is the active configuration.
     pub stands: bool,
 }
 
-/// `GET /v1/config/rollouts`, the newest last.
+/// `GET /v1/config/rollouts`: rollout history, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Rollouts {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// A line each.
+    /// One entry per rollout.
     pub rollouts: Vec<RolloutLine>,
 }

@@ -1,31 +1,31 @@
-//! Named tokens: subject, role, end; only their SHA-256 is at rest.
+//! Access tokens and the token file format. A token has a subject, a role and an optional expiry; only its SHA-256 is
+//! stored.
 //!
-//! Owns who may be called what, the form of a token and of the line that lets it in. Refuses files and clocks: the server
-//! reads the one, and asks with the other.
+//! The caller reads the file and supplies the time.
 
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use tidegate_domain::Wall;
 
-/// What a token lets its holder do; from the viewer on, each includes those before it.
+/// A token's permissions. From `Viewer` upwards, each role includes the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Gives notice of the eviction of the endpoint or host that is its subject, and reads nothing.
+    /// Can only post eviction notices for the endpoint or host named by its subject.
     Machine,
-    /// Reads.
+    /// Read-only access.
     Viewer,
-    /// Drains, restores, pauses, resumes.
+    /// Can also drain, restore, pause and resume.
     Operator,
-    /// Also reloads the configuration and lets probers in.
+    /// Can also reload the configuration and admit probers.
     Admin,
 }
 
 impl Role {
-    /// All of them, as they are written.
+    /// All role names.
     pub const WORDS: [&str; 4] = ["machine", "viewer", "operator", "admin"];
 
-    /// `viewer`.
+    /// The role's name, such as `viewer`.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -41,47 +41,47 @@ impl FromStr for Role {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let known = [Self::Machine, Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|r| r.word() == text);
-        known.ok_or_else(|| format!("`{text}` is no role; write machine, viewer, operator or admin"))
+        known.ok_or_else(|| format!("`{text}` is not a role; use machine, viewer, operator or admin"))
     }
 }
 
-/// Names under which Tidegate's own parts stand in the journal: no person may have one, or the audit would not show them.
+/// Names that Tidegate's own components use in the journal. Operators cannot use them, because the audit log filters
+/// them out.
 pub const PARTS: [&str; 6] = ["electorate", "kernel", "server", "edges", "edge", "expiry"];
 
 fn subject(text: &str) -> Result<String, String> {
     let good =
         !text.is_empty() && text.len() <= 63 && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.@".contains(&b));
     if !good {
-        return Err(format!("`{text}` is no subject: 1 to 63 letters, digits, `-`, `_`, `.`, `@`"));
+        return Err(format!("invalid subject `{text}`: use 1 to 63 letters, digits, `-`, `_`, `.` or `@`"));
     }
     if PARTS.contains(&text) {
-        return Err(format!("`{text}` is a part of Tidegate itself: name the person or program that holds the token"));
+        return Err(format!("`{text}` is reserved for Tidegate itself: use the name of the operator or program that holds the token"));
     }
     Ok(text.to_owned())
 }
 
-/// Whom a token, or a certificate, lets in.
+/// The identity that a token or certificate authenticates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
-    /// Stands in the audit.
+    /// Name recorded in the audit log.
     pub subject: String,
-    /// What it may do.
     pub role: Role,
-    /// When it ends; none: never.
+    /// Expiry time, if any.
     pub until: Option<Wall>,
 }
 
-/// What a line has for a hash when its subject shows a certificate of that name instead of a token.
+/// Replaces the hash in a token line whose subject authenticates with a client certificate of the same name.
 pub const CERTIFICATE: &str = "certificate";
 
-/// What proves who somebody is: a token's hash, or the name in a certificate.
+/// A token's hash, or the name in a client certificate.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Proof {
     Token([u8; 32]),
     Certificate(String),
 }
 
-/// All who are let in, by their proof.
+/// All authorized identities, keyed by credential.
 #[derive(Debug, Default)]
 pub struct Tokens(BTreeMap<Proof, Holder>);
 
@@ -91,7 +91,7 @@ fn hash(token: &str) -> [u8; 32] {
     out
 }
 
-/// Lower-case hexadecimal digits, two a byte.
+/// Encodes bytes as lowercase hex.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
@@ -111,25 +111,25 @@ fn unhex(text: &str) -> Option<[u8; 32]> {
 fn holder(line: &str) -> Result<(Proof, Holder), String> {
     let parts: Vec<&str> = line.split_whitespace().collect();
     let [name, role, end, digest] = parts[..] else {
-        return Err("`subject role end hash` is the form; `xds-server token` writes such lines".to_owned());
+        return Err("expected `subject role end hash`; `xds-server token` generates such lines".to_owned());
     };
     let role = role.parse()?;
-    let no_end = || format!("`{end}` is no end; write milliseconds since 1970 or `-`");
+    let no_end = || format!("invalid expiry `{end}`; use milliseconds since 1970 or `-`");
     let digits = end.bytes().all(|b| b.is_ascii_digit());
     let until = if end == "-" { None } else { Some(end.parse().ok().filter(|_| digits).map(Wall).ok_or_else(no_end)?) };
     let proof = match digest {
         CERTIFICATE => Proof::Certificate(name.to_owned()),
-        digest => Proof::Token(unhex(digest).ok_or("the hash is not 64 hex digits, nor the word `certificate`")?),
+        digest => Proof::Token(unhex(digest).ok_or("the hash must be 64 hex digits or `certificate`")?),
     };
     Ok((proof, Holder { subject: subject(name)?, role, until }))
 }
 
 impl Tokens {
-    /// Lines of `subject role end hash`; end is milliseconds since 1970 or `-`. [`CERTIFICATE`] may stand for the hash.
-    /// `#` begins a comment.
+    /// Parses lines of `subject role end hash`, where `end` is Unix milliseconds or `-`. [`CERTIFICATE`] may replace
+    /// the hash. `#` starts a comment.
     ///
     /// # Errors
-    /// What is wrong with the first bad line, and its number.
+    /// Returns the first invalid line's number and error.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut all = BTreeMap::new();
         for (number, line) in text.lines().enumerate().map(|(i, l)| (i + 1, l.trim())) {
@@ -138,19 +138,19 @@ impl Tokens {
             }
             let (proof, holder) = holder(line).map_err(|fault| format!("line {number}: {fault}"))?;
             if all.insert(proof, holder).is_some() {
-                return Err(format!("line {number}: this token, or certificate, stands twice: strike one of the two"));
+                return Err(format!("line {number}: duplicate token or certificate; remove one of the two lines"));
             }
         }
         Ok(Self(all))
     }
 
-    /// Who comes with this token, or else with an operator's certificate of this name.
+    /// Authenticates by token or, if there is none, by the name in an operator certificate.
     ///
     /// # Errors
-    /// Why nobody does, in words for whoever came.
+    /// Returns a message for the client.
     pub fn admit(&self, token: Option<&str>, certificate: Option<&str>, now: Wall) -> Result<&Holder, String> {
         match (token, certificate) {
-            (Some(token), _) => self.holder(token, now).ok_or_else(|| "the token is unknown or has ended".to_owned()),
+            (Some(token), _) => self.holder(token, now).ok_or_else(|| "the token is unknown or has expired".to_owned()),
             (None, Some(name)) => self.certified(name, now).ok_or_else(|| {
                 format!("the request carries no token, and the server's token file has no line for the certificate of `{name}`")
             }),
@@ -158,13 +158,13 @@ impl Tokens {
         }
     }
 
-    /// Whose token this is, unless it has ended. The look-up is by hash: its time tells nothing of the token.
+    /// Returns the holder of an unexpired token. Lookup is by hash, so timing reveals nothing about the token.
     #[must_use]
     pub fn holder(&self, token: &str, now: Wall) -> Option<&Holder> {
         self.of(&Proof::Token(hash(token)), now)
     }
 
-    /// Who shows a certificate with this name, if a line lets it in and has not ended.
+    /// Returns the holder of a certificate name that has an unexpired line.
     fn certified(&self, name: &str, now: Wall) -> Option<&Holder> {
         self.of(&Proof::Certificate(name.to_owned()), now)
     }
@@ -173,25 +173,25 @@ impl Tokens {
         self.0.get(proof).filter(|h| h.until.is_none_or(|u| u > now))
     }
 
-    /// How many.
+    /// Number of credentials.
     #[must_use]
     pub fn count(&self) -> usize {
         self.0.len()
     }
 }
 
-/// A new token and its line.
+/// Generates a token and its line for the token file.
 ///
 /// # Errors
-/// When nobody may be called so, or the system gives no randomness.
+/// Fails if the subject is invalid or the system's random source fails.
 pub fn new_token(name: &str, role: Role, until: Option<Wall>) -> Result<(String, String), String> {
     let subject = subject(name)?;
     let mut secret = [0_u8; 24];
-    SystemRandom::new().fill(&mut secret).map_err(|_| "the system gives no randomness".to_owned())?;
+    SystemRandom::new().fill(&mut secret).map_err(|_| "cannot read the system's random source".to_owned())?;
     Ok(written(&subject, role, until, secret))
 }
 
-/// A token and its line, as they are written.
+/// Formats a token and its line.
 fn written(subject: &str, role: Role, until: Option<Wall>, secret: [u8; 24]) -> (String, String) {
     let token = format!("tg_{}", hex(&secret));
     let end = until.map_or("-".to_owned(), |u| u.0.to_string());
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(tokens.holder(&token, Wall(999)).map(|h| h.subject.as_str()), Some("anna"));
         assert_eq!(tokens.holder(&token, Wall(1000)), None);
         assert_eq!(tokens.holder("tg_wrong", Wall(0)), None);
-        assert!(!line.contains(&token), "the token itself is never at rest");
+        assert!(!line.contains(&token), "the token itself must not be stored");
         Ok(())
     }
     #[test]
@@ -219,14 +219,14 @@ mod tests {
         assert_eq!(tokens.certified("anna", Wall(999)).map(|h| h.role), Some(Role::Operator));
         assert_eq!(tokens.certified("anna", Wall(1000)), None);
         assert_eq!(tokens.certified("bert", Wall(0)), None);
-        assert_eq!(tokens.holder("certificate", Wall(0)), None, "the word is no token");
+        assert_eq!(tokens.holder("certificate", Wall(0)), None, "the keyword is not a token");
         assert!(tokens.admit(None, Some("anna"), Wall(0)).is_ok());
-        assert!(tokens.admit(Some("tg_wrong"), Some("anna"), Wall(0)).is_err(), "a token that is shown is what counts");
+        assert!(tokens.admit(Some("tg_wrong"), Some("anna"), Wall(0)).is_err(), "a presented token takes precedence");
         let unknown = tokens.admit(None, Some("bert"), Wall(0)).err().unwrap_or_default();
         assert!(unknown.contains("certificate of `bert`"), "{unknown}");
         Ok(())
     }
-    /// `golden/tokens` is a file that operators have: its lines let the same people in for ever.
+    /// Operators have files like `golden/tokens`, so its lines must stay valid in every release.
     #[test]
     fn the_file_keeps_its_form() -> Result<(), String> {
         let people = [
@@ -244,7 +244,7 @@ mod tests {
             let holder = Holder { subject: subject.to_owned(), role, until };
             assert_eq!(tokens.holder(token, Wall(0)), Some(&holder));
         }
-        assert!(made[0].0 == format!("tg_{}", "01".repeat(24)), "the token's own form");
+        assert!(made[0].0 == format!("tg_{}", "01".repeat(24)), "token format");
         Ok(())
     }
     #[test]
@@ -257,9 +257,9 @@ mod tests {
     fn bad_lines_are_named() {
         for (text, word) in [
             ("anna operator", "line 1"),
-            ("a b - x", "`b` is no role"),
-            ("a admin x y", "no end"),
-            ("a admin +5 y", "no end"),
+            ("a b - x", "`b` is not a role"),
+            ("a admin x y", "invalid expiry"),
+            ("a admin +5 y", "invalid expiry"),
             ("a admin - zz", "64 hex"),
             (&format!("a admin - {}", "+f".repeat(32)), "64 hex"),
         ] {

@@ -1,7 +1,5 @@
-//! The domain's values as the API shows them: names for indexes, words for kinds.
-//!
-//! Owns the wording of verdicts, votes, shares, splits and switches, so that the server and every other reader of a plan say
-//! the same. Refuses to judge: what is well or not stands in the values.
+//! Converts domain values (verdicts, votes, shares, splits, switches) to their API form, so that the server and other
+//! readers of a plan use the same wording.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
@@ -10,7 +8,7 @@ use tidegate_domain::{
     Wall, Weight,
 };
 
-/// All verdicts, and what was found besides.
+/// Renders all verdicts and findings.
 #[must_use]
 pub fn verdicts(
     fleet: &Fleet,
@@ -33,13 +31,13 @@ pub fn verdicts(
     }
 }
 
-/// What was found besides verdicts, in sentences.
+/// Renders one message per finding.
 #[must_use]
 pub fn found(findings: &[Finding]) -> Vec<String> {
     findings.iter().map(|f| format!("{} {} is {}: {}", f.kind, f.name, f.word, f.evidence)).collect()
 }
 
-/// A verdict as of `now`; `reports` are those that it was found by.
+/// Renders a verdict as of `now`. `reports` are the reports it was based on.
 #[must_use]
 pub fn verdict(fleet: &Fleet, v: &Verdict, reports: &[Option<VantageReport>], now: Mono) -> crate::VerdictLine {
     crate::VerdictLine {
@@ -55,13 +53,13 @@ pub fn verdict(fleet: &Fleet, v: &Verdict, reports: &[Option<VantageReport>], no
     }
 }
 
-/// Names that a refusal lists at most.
+/// Maximum number of known names listed in an error.
 const NAMED_MAX: usize = 20;
 
-/// What is called so, among what [`Accused::kind`] calls `kind`.
+/// Finds a subject by name and by its [`Accused::kind`].
 ///
 /// # Errors
-/// With names that there are.
+/// Returns known names of that kind.
 pub fn place_named(fleet: &Fleet, kind: &str, name: &str) -> Result<Accused, Vec<String>> {
     let providers = (0..fleet.providers.len()).map(|i| Accused::Provider(i.into()));
     let regions = (0..fleet.regions.len()).map(|i| Accused::Region(i.into()));
@@ -72,7 +70,7 @@ pub fn place_named(fleet: &Fleet, kind: &str, name: &str) -> Result<Accused, Vec
     found.ok_or_else(|| known.map(|a| fleet.accused_name(a)).collect())
 }
 
-/// Whether a verdict matters to who asks about a place: it is on this place, on what it stands in, or on what stands there.
+/// Whether `verdict` is relevant to `about`: it is the same location, contains it, or lies within it.
 #[must_use]
 pub fn concerns(fleet: &Fleet, about: Accused, verdict: Accused) -> bool {
     let at = |a: Accused| match a {
@@ -88,10 +86,10 @@ pub fn concerns(fleet: &Fleet, about: Accused, verdict: Accused) -> bool {
     provider == its_provider && !siblings && (region.is_none() || its_region.is_none() || region == its_region)
 }
 
-/// So many events of a place are told at most.
+/// Maximum number of recent events shown for a location.
 const LATELY: usize = 10;
 
-/// The newest events about a place: its verdicts, what was found there, drains and words of people.
+/// The latest events about a location: verdicts, findings, drains and operator overrides.
 #[must_use]
 pub fn lately(fleet: &Fleet, about: Accused, events: &[crate::EventLine]) -> Vec<crate::EventLine> {
     let name = fleet.accused_name(about);
@@ -105,8 +103,8 @@ pub fn lately(fleet: &Fleet, about: Accused, events: &[crate::EventLine]) -> Vec
     found
 }
 
-/// The configured vantages, then other members. `heard` names whom the server's gossip hears, and whether it suspects them;
-/// `state` says by index whether a vantage votes, or why not.
+/// Lists configured vantages, then other members. `heard` holds each gossip member and whether it is suspect. `state`
+/// returns, by index, whether a vantage is eligible or why not.
 #[must_use]
 pub fn members(
     fleet: &Fleet,
@@ -123,7 +121,7 @@ pub fn members(
     };
     let vantages = fleet.vantages.iter().enumerate().map(|(i, vantage)| {
         let (report, state) = (reports.get(i).and_then(Option::as_ref), state(i));
-        // the providers' APIs follow the endpoints: they are no places
+        // Targets after the endpoints are provider APIs, which do not count here.
         let endpoints = report.into_iter().flat_map(|r| r.targets.iter().take(fleet.endpoints.len()));
         let failing = endpoints.filter(|t| **t == TargetState::Failing).count();
         crate::MemberLine {
@@ -146,7 +144,7 @@ pub fn members(
         place: String::new(),
         gossip: word(name, true).to_owned(),
         eligible: false,
-        why_not: "it is no configured vantage".to_owned(),
+        why_not: "not a configured vantage".to_owned(),
         report_age_ms: None,
         references_reached: 0,
         failing: 0,
@@ -158,7 +156,7 @@ pub fn members(
     crate::Members { api_version: crate::VERSION.to_owned(), members, servers: Vec::new() }
 }
 
-/// `cut-off`.
+/// The API name of a vote kind, such as `cut-off`.
 #[must_use]
 pub fn vote_word(kind: VoteKind) -> &'static str {
     match kind {
@@ -187,7 +185,7 @@ fn vote_line(fleet: &Fleet, accused: Accused, vote: &Vote, reports: &[Option<Van
     }
 }
 
-/// What most endpoints there have, in the eyes of one vantage.
+/// The most common failure cause that one vantage reports for the subject's endpoints.
 fn cause(fleet: &Fleet, accused: Accused, report: &VantageReport) -> Option<Cause> {
     if let Accused::Endpoint(e) = accused {
         return report.cause(e.at());
@@ -244,14 +242,14 @@ pub fn changes(fleet: &Fleet, before: &Plan, after: &Plan) -> Vec<crate::SplitCh
     after.splits.iter().filter(|s| was(s) != s.weights).map(change).collect()
 }
 
-/// `1 fault`, `2 faults`.
+/// Formats a count with a singular or plural noun.
 #[must_use]
 pub fn counted(count: usize, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {noun}{plural}")
 }
 
-/// What would follow a loss.
+/// Renders the result of a hypothetical loss.
 #[must_use]
 pub fn what_if(
     fleet: &Fleet,
@@ -274,7 +272,7 @@ pub fn what_if(
     }
 }
 
-/// Reasons per class, group and region; `keep` chooses, `sentence` says them.
+/// Renders reasons per class, group and region. `keep` selects splits and `sentence` formats each reason.
 pub fn places(
     fleet: &Fleet,
     report: &Report,
@@ -304,7 +302,7 @@ pub fn places(
     lines
 }
 
-/// A switch at the moment `wall`.
+/// Renders a switch's state at `wall`.
 #[must_use]
 pub fn switch(switch: &Switch, wall: Wall) -> crate::SwitchState {
     match switch {
@@ -318,8 +316,9 @@ pub fn switch(switch: &Switch, wall: Wall) -> crate::SwitchState {
     }
 }
 
-/// What is down or degraded, providers first; places that are not known, in one entry. A provider that is down stands
-/// for its regions, and a region for its services. Paths that fail, providers' APIs in trouble and a gossip that is cut stand last.
+/// Lists everything that is down or degraded, providers first. A down provider hides its regions, and a region hides
+/// its services. Unknown locations share one entry. Failing paths, impaired provider APIs and gossip partitions come
+/// last.
 #[must_use]
 pub fn unwell(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::Unwell> {
     let down: BTreeSet<ProviderIx> = verdicts
@@ -355,8 +354,8 @@ pub fn unwell(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono)
     all
 }
 
-/// Services that are not well in a region, where the region's own entry does not say so: those that have lost all of their endpoints
-/// there, and those that the edges find erring or slow.
+/// Unhealthy services not covered by their region's entry: those with all endpoints down there, and those that edges
+/// report as failing or slow.
 fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::Unwell> {
     let is_down = |v: &&Verdict| v.health == Health::Down;
     let regions =
@@ -365,7 +364,7 @@ fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -
         || verdicts.iter().filter_map(|v| if let Accused::Endpoint(e) = v.accused { Some((e, v)) } else { None });
     let place = |e: EndpointIx| (fleet.endpoints[e.at()].region, fleet.endpoints[e.at()].service);
     let gone: BTreeSet<RegionIx> = regions().filter(|(_, v)| is_down(v)).map(|(r, _)| r).collect();
-    // By the endpoint that fell last: since then the whole service is down there.
+    // Use the endpoint that failed last: the whole service has been down there since then.
     let mut lost: BTreeMap<(RegionIx, ServiceIx), &Verdict> = BTreeMap::new();
     for (e, v) in endpoints().filter(|(e, v)| is_down(v) && !gone.contains(&place(*e).0)) {
         let last = lost.entry(place(e)).or_insert(v);
@@ -400,7 +399,7 @@ fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -
     all
 }
 
-/// One entry for all places that are not known: regions, or providers where it is only these.
+/// One entry for all regions of unknown health, or for providers if no region is unknown.
 fn unknown(of: &[&Verdict], now: Mono) -> Option<crate::Unwell> {
     let regions = of.iter().filter(|v| matches!(v.accused, Accused::Region(_))).count();
     let (count, noun) = if regions > 0 { (regions, "region") } else { (of.len(), "provider") };
@@ -414,7 +413,7 @@ fn unknown(of: &[&Verdict], now: Mono) -> Option<crate::Unwell> {
     })
 }
 
-/// What is shed.
+/// Shed share per class and group.
 #[must_use]
 pub fn shed(fleet: &Fleet, plan: Option<&Plan>) -> Vec<crate::ClassShare> {
     let splits = plan.into_iter().flat_map(|p| &p.splits);
@@ -430,7 +429,7 @@ pub fn shed(fleet: &Fleet, plan: Option<&Plan>) -> Vec<crate::ClassShare> {
         .collect()
 }
 
-/// `all_down`.
+/// The label for an alarm, such as `all_down`.
 #[must_use]
 pub fn alarm_kind(alarm: &Alarm) -> &'static str {
     match alarm {

@@ -1,4 +1,5 @@
-//! What can be asked for. Every write needs a reason and is audited with the token's subject.
+//! Request and response types of the write endpoints. Every write needs a reason and is audited under the token's
+//! subject.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -7,46 +8,46 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
-    /// `aws` or `aws/us-east-1`.
+    /// Provider or region, such as `aws` or `aws/us-east-1`.
     pub place: String,
-    /// Only this service.
+    /// Limit the drain to this service.
     #[serde(default)]
     pub service: Option<String>,
-    /// Ends by itself after so many milliseconds.
+    /// Expire the drain after this many milliseconds.
     #[serde(default)]
     pub for_ms: Option<u64>,
-    /// How long open streams may go on, milliseconds.
+    /// Grace period for open streams, in milliseconds.
     #[serde(default)]
     pub grace_ms: Option<u64>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     pub reason: String,
-    /// Only say what would happen.
+    /// Preview the result without changing anything.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// `POST /v1/joins`: a join token for a new prober.
+/// `POST /v1/joins`: creates a join token for a new prober.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinAsked {
-    /// As which vantage of the fleet.
+    /// The vantage that the prober joins as.
     pub vantage: String,
-    /// Open for so many milliseconds: a second to a day.
+    /// Token lifetime in milliseconds, from one second to one day.
     pub for_ms: u64,
-    /// Why.
+    /// Reason, recorded in the audit log.
     pub reason: String,
 }
 
-/// The token, shown once.
+/// A join token. It is shown only once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JoinToken {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// As which vantage.
+    /// The vantage that the token is for.
     pub vantage: String,
-    /// For `health-prober --join-token FILE`, at this server alone.
+    /// The token for `health-prober --join-token FILE`. Valid only at this server.
     pub token: String,
-    /// Wall clock of its end, milliseconds since 1970.
+    /// Expiry time, in Unix milliseconds.
     pub until_ms: i64,
 }
 
@@ -54,28 +55,28 @@ pub struct JoinToken {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// `aws` or `aws/us-east-1`.
+    /// Provider or region, such as `aws` or `aws/us-east-1`.
     pub place: String,
-    /// Only this service.
+    /// Limit the restore to this service.
     #[serde(default)]
     pub service: Option<String>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     pub reason: String,
-    /// Only say what would happen.
+    /// Preview the result without changing anything.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// Answer to a drain or restore.
+/// Response to a drain or restore request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrainAnswer {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// The drain's id; 0 for a dry run.
+    /// Drain ID; 0 for a dry run.
     pub id: u64,
-    /// What happens, in sentences, step by step.
+    /// One message per step.
     pub steps: Vec<String>,
-    /// Shares before and at the end.
+    /// Shares before the first step and after the last.
     pub splits: Vec<SplitChange>,
     /// Whether anything was changed.
     pub changed: bool,
@@ -88,38 +89,38 @@ pub struct SplitChange {
     pub class: String,
     /// Client group.
     pub group: String,
-    /// Before.
+    /// Shares before the change.
     pub before: Vec<crate::RegionShare>,
-    /// After the last step.
+    /// Shares after the last step.
     pub after: Vec<crate::RegionShare>,
 }
 
-/// A standing drain and how far it is: `GET /v1/drains`, `GET /v1/drains/{id}`.
+/// `GET /v1/drains/{id}`, and each entry of `GET /v1/drains`: an active drain and its progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrainState {
-    /// Its id.
+    /// Drain ID.
     pub id: u64,
-    /// `aws/us-east-1`.
+    /// Provider or region, such as `aws/us-east-1`.
     pub place: String,
-    /// Only this service.
+    /// The service that the drain is limited to, if any.
     pub service: Option<String>,
-    /// Who.
+    /// The operator who requested it.
     pub by: String,
-    /// Why.
+    /// The reason given.
     pub reason: String,
-    /// Wall clock of its end.
+    /// Expiry time, in Unix milliseconds.
     pub until_ms: Option<i64>,
-    /// Grace for open streams.
+    /// Grace period for open streams, in milliseconds.
     pub grace_ms: u64,
-    /// Shares that the place still carries, by class and group.
+    /// Shares that the location still receives, by class and group.
     pub left: Vec<crate::ClassShare>,
     /// Edges that have not acknowledged the newest generation.
     pub edges_behind: Vec<String>,
-    /// Requests per second that edges still send to the place, in thousandths, by their load reports; none: no edge reports.
+    /// Request rate that edges still send there, in thousandths of a request per second; null if no edge reports load.
     pub new_requests_milli_rps: Option<u64>,
-    /// Requests and streams in progress there by the edges' load reports.
+    /// Requests and streams in progress there, according to load reports.
     pub in_progress: Option<u64>,
-    /// What it waits for, in sentences.
+    /// Conditions that the drain is waiting for.
     pub waits: Vec<String>,
     /// `stepping`, `acking`, `emptying`, `done`.
     pub phase: String,
@@ -130,7 +131,7 @@ pub struct DrainState {
 pub struct Drains {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Standing drains.
+    /// Active drains.
     pub drains: Vec<DrainState>,
 }
 
@@ -142,24 +143,24 @@ pub struct AutomationRequest {
     pub action: String,
     /// `safety`, `economic` or `all`.
     pub kind: String,
-    /// Ends by itself after so many milliseconds.
+    /// End the pause after this many milliseconds.
     #[serde(default)]
     pub for_ms: Option<u64>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     pub reason: String,
 }
 
-/// `POST /v1/providers/{name}/api`: a word on a provider's own API, over what the probes see of it.
+/// `POST /v1/providers/{name}/api`: overrides the probed health of a provider's API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProviderApiRequest {
-    /// `trouble`: nothing but safety moves changes what it carries; `well`: whatever the probes see; `forget`: what was
-    /// said before no longer counts.
+    /// `trouble` marks the API impaired, so only safety moves change the provider's traffic; `well` marks it healthy;
+    /// `forget` clears the override.
     pub word: String,
-    /// For how long the word counts, milliseconds: 1 s to 7 d; 4 h where absent.
+    /// Duration of the override in milliseconds, from 1 s to 7 d. Defaults to 4 h.
     #[serde(default)]
     pub for_ms: Option<u64>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     pub reason: String,
 }
 
@@ -169,7 +170,7 @@ pub struct ProviderApiRequest {
 pub struct RampRequest {
     /// `pause`, `resume` or `abort`.
     pub action: String,
-    /// Why.
+    /// Reason, recorded in the audit log.
     pub reason: String,
 }
 
@@ -177,7 +178,7 @@ pub struct RampRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReloadRequest {
-    /// File names and texts; empty: the server reads its own directory again.
+    /// File names and contents. If empty, the server rereads its configuration directory.
     #[serde(default)]
     pub documents: Vec<Document>,
     /// Allows dropping a class or more than a quarter of the endpoints.
@@ -186,30 +187,30 @@ pub struct ReloadRequest {
     /// Allows a revision under which a loss has no authorised plan.
     #[serde(default)]
     pub accept_gap: bool,
-    /// Only say what would happen.
+    /// Preview the result without changing anything.
     #[serde(default)]
     pub dry_run: bool,
-    /// Why.
+    /// Reason, recorded in the audit log.
     pub reason: String,
 }
 
-/// One file.
+/// A configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Document {
-    /// Name, `services/payroll.yaml`.
+    /// File name, such as `services/payroll.yaml`.
     pub name: String,
-    /// Text.
+    /// File contents.
     pub text: String,
 }
 
-/// Answer to a write that has no other.
+/// Generic response to a write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Done {
     /// `tidegate/v1`.
     pub api_version: String,
     /// Whether anything changed.
     pub changed: bool,
-    /// What, in sentences.
+    /// Messages describing the result.
     pub sentences: Vec<String>,
 }

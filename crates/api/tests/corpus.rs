@@ -1,4 +1,4 @@
-//! The fuzzer's corpus, run again.
+//! Replays the fuzz corpus for the token file parser.
 
 #[path = "corpus/mod.rs"]
 mod check;

@@ -1,4 +1,4 @@
-//! The controller's memory and its two doors: `handle` takes inputs, `step` decides.
+//! The controller's state and its two entry points: `handle` applies inputs and `step` decides.
 
 use crate::observe::economy::Economy;
 use crate::observe::observations::Observations;
@@ -26,10 +26,10 @@ use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Millis, Mono};
 use tidegate_planner::weigh::Scene;
 use tidegate_store::record::{Driver, EventKind};
 
-/// Questions that may wait; one more is refused.
+/// Maximum queued commands. Further commands are rejected.
 const ASKS_MAX: usize = 64;
 
-/// The one owner of what was decided.
+/// The state machine that owns all decided state.
 #[derive(Debug, Default)]
 pub struct Controller {
     current: Current,
@@ -38,7 +38,7 @@ pub struct Controller {
     schedule: Schedule,
     election: Election,
     committer: Committer,
-    /// Configurations that were sent, and the one that an edge tries.
+    /// Submitted configurations and the running canary.
     rollouts: Rollouts,
     senses: Senses,
     asks: VecDeque<Waiting>,
@@ -46,13 +46,13 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// Knows nothing and serves nobody until `Input::Loaded`.
+    /// Creates an empty controller that serves nothing until `Input::Loaded`.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// One of several servers on one store: it follows until it is its turn to drive.
+    /// Creates a controller for a shared store. It starts as a follower.
     #[must_use]
     pub fn among(me: Identity) -> Self {
         let mut follower = Self { election: Election::among(me), ..Self::default() };
@@ -60,7 +60,7 @@ impl Controller {
         follower
     }
 
-    /// Takes one input. Decides nothing yet: call [`Self::step`] once after all inputs that are ready.
+    /// Applies one input without deciding. Call [`Self::step`] once after all ready inputs.
     pub fn handle(&mut self, input: Input, now: Now) -> Vec<Effect> {
         match input {
             Input::Loaded(loaded) => self.load(*loaded, now),
@@ -126,7 +126,7 @@ impl Controller {
         self.out.take()
     }
 
-    /// Decides once on all that is known, and says what to do. While a write is under way it decides nothing.
+    /// Runs one decision and returns its effects. Decides nothing while a write is in flight.
     pub fn step(&mut self, now: Now) -> Vec<Effect> {
         if self.current.live.is_some() && !self.election.stopped {
             if self.schedule.due(now)
@@ -144,13 +144,13 @@ impl Controller {
         self.out.take()
     }
 
-    /// When `step` should be called though nothing happens; none: only an input helps.
+    /// When to call `step` if no input arrives. `None` means that only an input can make progress.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         self.current.live.as_ref().filter(|_| !self.election.stopped)?;
         let next = match &self.committer.pending {
             Some(pending) => pending.again_at(self.schedule.beat()),
-            // A question waits: the next step is due as soon as this one has ended.
+            // A command is queued, so the next step is due immediately.
             None if !self.asks.is_empty() => self.schedule.cycled,
             None => self.schedule.beat(),
         };
@@ -158,7 +158,7 @@ impl Controller {
         [Some(next), self.election.part_due(), weighs].into_iter().flatten().min()
     }
 
-    /// The picture for readers; none before the store is loaded.
+    /// Returns the read snapshot, or `None` before the store is loaded.
     #[must_use]
     pub fn model(&self) -> Option<Model> {
         let live = self.current.live.as_ref()?;
@@ -197,19 +197,19 @@ impl Controller {
         })
     }
 
-    /// The market and the books, without the cost of a whole [`crate::Model`].
+    /// Returns market data and cost state without building a whole [`crate::Model`].
     #[must_use]
     pub fn economy(&self) -> &Economy {
         &self.observed.economy
     }
 
-    /// Whether this server decides. One that follows serves, senses, and refuses what people ask.
+    /// Whether this server makes decisions. A follower serves edges and evaluates health, but rejects commands.
     #[must_use]
     pub fn drives(&self) -> bool {
         self.election.drives()
     }
 
-    /// Who drives, as far as this server knew at its last cycle; none: nobody, or the only server of its store.
+    /// The leader as of the last cycle. `None` if there is none or this server is standalone.
     #[must_use]
     pub fn driver(&self) -> Option<Driver> {
         self.election.driver(&self.schedule)
@@ -224,7 +224,7 @@ impl Controller {
         }
     }
 
-    /// What an edge of `server` said at `at`; none: one of this server.
+    /// Applies a load report received by `server` at `at`. `None` means this server.
     fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadIn, at: Mono) {
         let Some(live) = &self.current.live else { return };
         let new = Arc::make_mut(&mut self.observed.loads).take(server, load, at);
@@ -250,17 +250,18 @@ impl Controller {
 
     fn noticed(&mut self, by: &str, reason: &str, endpoint: &str, lasting: Millis, now: Now) {
         let (about, stands) = (format!("endpoint {endpoint}"), lasting.0 > 0);
-        let (finding, evidence) = (format!("under a notice of eviction, says {by}"), format!("for {lasting}"));
+        let (finding, evidence) = (format!("eviction notice reported by {by}"), format!("for {lasting}"));
         self.out.note(now, by, reason, EventKind::FindingChanged { about, finding, stands, evidence });
     }
 
-    /// When the next weighing is due; none: nothing is weighed, or a write is under way that may change what stands.
+    /// When the next cost evaluation is due. `None` if there is nothing to evaluate, or a write in flight may change
+    /// the plan.
     fn weighs_at(&self) -> Option<Mono> {
         self.current.live.as_ref()?.fleet.economics.as_ref()?;
         (self.current.state.plan.is_some() && self.committer.pending.is_none()).then_some(self.observed.economy.next)
     }
 
-    /// Ends the notices that are over, and weighs if that is due.
+    /// Expires eviction notices and evaluates cost if that is due.
     fn keep_books(&mut self, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
         self.schedule.dirty |= self.observed.expire_notices(&live.fleet, now);
@@ -312,12 +313,12 @@ impl Controller {
         let waits = self.committer.hold.ordinary(now) || self.rollouts.trial.is_some();
         let expiry = if waits { None } else { overrides::expiry(&self.current, now) };
         if expiry.is_some() || self.schedule.due(now) {
-            // What is due goes first: no safety move waits behind what people ask.
+            // Run a due cycle first, so that safety moves never wait behind commands.
             self.decide(expiry.unwrap_or_default(), now);
         } else if self.asks.is_empty() {
             self.flush(now);
         }
-        // One question a step, because each plans anew; the next step comes at once.
+        // Handle one command per step, because each replans. The next step follows immediately.
         if self.committer.pending.is_none()
             && !self.give_to_all(now)
             && let Some(waiting) = self.asks.pop_front()
@@ -338,16 +339,16 @@ impl Controller {
         }
     }
 
-    /// Why a question cannot even wait.
+    /// Returns the reason that a command cannot be queued, if any.
     fn no_ear(&self) -> Option<Denial> {
-        let away = "look at the store in `status`, then try again";
+        let away = "check the store in `status`, then try again";
         if self.election.stopped {
-            let why = "another server has written to this store: this one decides nothing any more";
-            Some(Denial::new(DenialKind::Unavailable, why, "ask the other server"))
+            let why = "another server has written to this store, so this server has stopped making decisions";
+            Some(Denial::new(DenialKind::Unavailable, why, "send the request to the other server"))
         } else if self.current.live.is_none() {
             Some(Denial::new(DenialKind::NotReady, "the store is not loaded yet", "try again in a moment"))
         } else if self.committer.pending.as_ref().is_some_and(Pending::in_doubt) {
-            let why = "the store did not answer the last write, and it is not yet known whether it was kept";
+            let why = "the store did not answer the last write, and it is not yet known whether it was persisted";
             Some(Denial::new(DenialKind::Unavailable, why, away))
         } else if self.asks.len() >= ASKS_MAX {
             let why = format!("{ASKS_MAX} requests are waiting for the store");
@@ -425,7 +426,7 @@ impl Controller {
 
     /// Reports an event to the canary, unless its promotion is being written.
     fn said(&mut self, word: Word, how: &str, now: Now) {
-        // On its way to all: only the answer to that counts.
+        // While the promotion is being written, only its rejection matters.
         let given = self.committer.pending.as_ref().is_some_and(|p| p.turn.is_some());
         if given && word != Word::Declined {
             return;
@@ -433,19 +434,19 @@ impl Controller {
         self.rollouts.said(word, how, &mut self.out, now);
     }
 
-    /// Gives all edges what one has tried for long enough. True: it is on its way.
+    /// Promotes a canary that has passed to all edges. Returns whether a promotion was started.
     fn give_to_all(&mut self, now: Now) -> bool {
         let Some(change) = reload::promotion(self.context(), &self.rollouts, now) else { return false };
         self.decide(change, now);
         true
     }
 
-    /// One cycle under the change; writes whatever came of it.
+    /// Runs one cycle with the change applied and writes the result.
     fn decide(&mut self, change: Change, now: Now) {
         let Some(old) = self.current.live.clone() else { return };
         let (input, live) = self.context().cycle_input(&old, &change, now);
         self.senses.keep_edges(&input.view, &mut self.observed.reports.accusers, change.turn.is_some(), now.mono);
-        // Made again where it is refused, which is rare: a copy would cost every cycle.
+        // Rerun the cycle if authorisation fails. That is rare, whereas a copy would cost every cycle.
         let cycle = || tidegate_planner::cycle(&input);
         self.schedule.unmark(now);
         let output = match tidegate_planner::authorize(&input, cycle()) {
@@ -453,10 +454,11 @@ impl Controller {
             Err(refusal) => return self.not_authorised(change, &input, cycle(), refusal.to_string(), now),
         };
         let Urgency { moved, urgent, safety } = Urgency::of(&input, &output, &change, &self.decisions);
-        // What nobody asked for and is not urgent waits for the seconds of a trial: it would end it.
+        // Non-urgent automatic moves wait a few seconds for a running canary, because they would end it.
         let can_wait = !urgent && change.intents.is_none() && self.rollouts.trial.is_some();
         if moved && change.asked.is_none() && (can_wait || self.committer.hold.holds(safety, now)) {
-            // Or the store has just refused such a write: verdicts go on, the weights wait. Counted when it is refused.
+            // This also covers backoff after a rejected write: verdicts advance, weights wait. Held moves are counted
+            // at rejection.
             return self.adopt(standing(&input, output), now);
         }
         if !moved && change.intents.is_none() {
@@ -466,13 +468,14 @@ impl Controller {
         self.write(change, Outcome { live, input, output, moved, safety, tries: None }, now);
     }
 
-    /// The linter found a fault: a request is refused whole, else the standing plan goes on, with an alarm.
+    /// Handles a plan that failed the checker: a command is rejected, otherwise the current plan stays and an alarm is
+    /// raised.
     fn not_authorised(&mut self, change: Change, input: &CycleInput, output: CycleOutput, fault: String, now: Now) {
         self.decisions.refused += 1;
         if let Some((asker, _)) = change.asked {
             self.schedule.mark();
             let lift =
-                "nothing was changed; ask for less at a time, and report this: the planner and its checker disagree";
+                "nothing was changed; try a smaller change, and report this as a bug: the planner and its checker disagree";
             return self.refuse(&asker, Denial::new(DenialKind::Checker, fault, lift), now);
         }
         let mut still = standing(input, output);
@@ -482,7 +485,7 @@ impl Controller {
         self.flush(now);
     }
 
-    /// Judges without moving: a write is under way and nothing can be kept.
+    /// Updates verdicts without moving traffic, for use while nothing can be persisted.
     fn sense(&mut self, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
         let (input, _) = self.context().cycle_input(&live, &Change::default(), now);
@@ -494,7 +497,7 @@ impl Controller {
 
     /// Makes a cycle's output the current state.
     fn adopt(&mut self, output: CycleOutput, now: Now) {
-        // The first decision that is made with this verdict known: the one that has just been kept, or the next.
+        // The first decision made with this verdict known: the one just persisted, or the next.
         let decision = self.decisions.decision_id
             + 1
             + u64::from(self.committer.pending.as_ref().is_some_and(|p| p.decision.is_some()));
@@ -505,7 +508,8 @@ impl Controller {
     fn write(&mut self, change: Change, outcome: Outcome, now: Now) {
         let by_trial = change.asked.as_ref().is_some_and(|(asker, _)| asker.ticket.is_none());
         if outcome.moved && !by_trial && self.rollouts.trial.is_some() {
-            // Before its record: to be served as all others are needs none, and the row then goes with this write.
+            // End the canary first. Returning its edge to the common plan needs no record, and the row then joins this
+            // write.
             let why = summary(&outcome.live, outcome.input.state.plan.as_ref(), &outcome.output);
             self.said(Word::Overtaken, &why, now);
         }
@@ -521,7 +525,7 @@ impl Controller {
         }
     }
 
-    /// Writes waiting events when nothing else is to be written.
+    /// Writes queued events when there is nothing else to write.
     fn flush(&mut self, now: Now) {
         if self.out.journal.is_empty() || self.committer.pending.is_some() || self.committer.hold.ordinary(now) {
             return;
@@ -549,7 +553,7 @@ impl Controller {
         self.schedule.mark();
     }
 
-    /// The write is durable: now it is true.
+    /// Applies a write that is now durable.
     fn kept(&mut self, pending: Pending, now: Now) {
         self.out.journal.kept(pending.end);
         self.current.documents_stored |= pending.documents;
@@ -559,7 +563,7 @@ impl Controller {
         if let Some(Turn { live: new, documents }) = pending.turn {
             self.current.documents = documents;
             self.turn(&new);
-            // What is published next is for all, the edge on trial included.
+            // The next publication goes to all edges, including the canary.
             self.rollouts.trial = None;
             self.rollouts.ended.0 += 1;
         }
@@ -586,14 +590,14 @@ impl Controller {
         }
     }
 
-    /// Another server has written: this one follows it, or, where it had the store alone, stops for good.
+    /// Handles a write by another server: steps down, or stops permanently if this server was standalone.
     fn lost(&mut self, pending: Pending, now: Now) {
         if !self.election.is_alone() {
             return self.step_down(Some(pending), now);
         }
         let why = "another server has written to this store: this one has lost its term and stops deciding";
         self.election.stopped = true;
-        self.deny_all(Some(pending), &Denial::new(DenialKind::Unavailable, why, "ask the other server"));
+        self.deny_all(Some(pending), &Denial::new(DenialKind::Unavailable, why, "send the request to the other server"));
         self.out.push(Effect::Stop { why: why.to_owned() });
     }
 
@@ -610,7 +614,8 @@ impl Controller {
         self.schedule.mark();
     }
 
-    /// Another server wrote. Whoever drives knows its own writes, and is told by the store where somebody else's came first.
+    /// Applies another server's write. A leader ignores this: it knows its own writes, and learns of others' through
+    /// write conflicts.
     fn followed(&mut self, loaded: Loaded, now: Now) {
         let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
         if self.current.live.is_none() || self.drives() || older {
@@ -620,7 +625,7 @@ impl Controller {
         self.schedule.mark();
     }
 
-    /// How the store looks to one that follows; whoever drives knows it by its writes and beats.
+    /// Records store health on a follower. A leader learns it from its own writes and heartbeats.
     fn looked(&mut self, store: StoreState) {
         if !self.drives() {
             self.committer.store = store;
@@ -635,19 +640,20 @@ impl Controller {
         let bare = loaded.committed.is_none();
         let gone = self.stand(*loaded, now);
         if bare {
-            // An empty store knows nothing of what edges were told: the next cycle writes all of it, and what people asked for.
+            // An empty store has no record of what edges were served, so the next cycle writes the whole plan and the
+            // intents.
             self.decisions.published = None;
         }
         self.take_term(&who, term, &gone, now);
         self.senses.anew = true;
-        // What moved last settles anew: nobody saw it meanwhile. A safety move is not held back.
+        // Restart all settle times, because nobody watched the last moves meanwhile. Safety moves are not delayed.
         let all = vec![Some(now.mono); self.current.state.moved.len()];
         let state = Arc::make_mut(&mut self.current.state);
         (state.moved, state.forced) = (all.clone(), all);
         self.schedule.mark();
     }
 
-    /// The journal is this server's from now on.
+    /// Starts a term, in which this server writes the journal.
     fn take_term(&mut self, who: &str, term: u64, gone: &[u64], now: Now) {
         self.election.term = term;
         self.election.observe_term(term);
@@ -660,7 +666,7 @@ impl Controller {
         }
     }
 
-    /// The answer to a beat. A driver that has nothing to write learns from it how its store does.
+    /// Handles a heartbeat's result, which is how an idle leader learns the store's health.
     fn beaten(&mut self, number: u64, answer: &Stored, now: Now) {
         if !self.election.beaten(number, answer) {
             return;
@@ -671,25 +677,25 @@ impl Controller {
         }
     }
 
-    /// Another server drives: this one follows from now on, and reads anew what stands.
+    /// Becomes a follower because another server is the leader, and reloads persisted state.
     fn step_down(&mut self, pending: Option<Pending>, now: Now) {
         if !self.election.step_down(now) {
             return;
         }
-        // What was wrong with its writes is the driver's matter now.
+        // Write failures are now the new leader's concern.
         self.committer.store = StoreState::Well;
         let pending = pending.or_else(|| self.committer.pending.take());
-        // Whoever drives now takes it back, and puts that on record.
+        // The new leader rolls the canary back and records that.
         self.rollouts.end_trial(&mut self.out, now);
         self.rollouts.forget();
         self.out.journal.abandon();
         let why = "another server has taken over before this was recorded";
-        self.deny_all(pending, &Denial::new(DenialKind::Follows, why, "nothing was changed; ask again"));
+        self.deny_all(pending, &Denial::new(DenialKind::Follows, why, "nothing was changed; try again"));
         self.out.push(Effect::Follow);
         self.schedule.mark();
     }
 
-    /// Takes what the store holds, and publishes its plan where that is news. Returns the drains whose place is gone.
+    /// Applies persisted state and publishes its plan if it is new. Returns the drains whose location no longer exists.
     fn stand(&mut self, loaded: Loaded, now: Now) -> Vec<u64> {
         let Loaded { end_revision, end, committed, fleet_then, decision_sequence, decision, rollout, trial, .. } =
             loaded;
@@ -723,7 +729,7 @@ impl Controller {
         self.decisions.remember(committed.generation, decision);
         let plan = recovery::restore_plan(&mut self.current, sensed, committed, fleet_then.as_ref(), &fleet, now);
         if let Some(plan) = plan.filter(|_| news).cloned() {
-            // What stood before stands again at once: edges that ask must find the last good plan, not wait for news.
+            // Publish immediately, so that connecting edges get the last good plan without waiting for a change.
             let plan = Arc::new(plan);
             self.decisions.published = Some(Arc::clone(&plan));
             Arc::make_mut(&mut self.observed.loads).set(&fleet, &plan);
@@ -734,7 +740,7 @@ impl Controller {
         gone
     }
 
-    /// Another fleet or mask stands from now on; what was learned under the one before goes along.
+    /// Switches to another fleet or mask, carrying over what was learned under the previous one.
     fn turn(&mut self, new: &Live) {
         self.out.push(Effect::Targets(Arc::clone(&new.fleet)));
         let old = self.current.live.replace(new.clone());

@@ -1,8 +1,9 @@
-//! The one loop: `handle(Input, now)` takes what happened, `step(now)` decides once and says what to do.
+//! The control loop as a state machine: `handle(Input, now)` applies an input, and `step(now)` runs one decision and
+//! returns effects.
 //!
-//! Owns the order of things: policy's mask before the cycle, the kernel's cycle, authorisation, the record, and only then
-//! publication. Refuses sockets, threads and clocks: the server and the simulator drive the same code. It decides
-//! nothing itself: every weight and every refusal of a weight is the kernel's.
+//! Each decision follows a fixed order: apply the policy mask, run the planner, authorise the plan, persist it, then
+//! publish it. The crate uses no sockets, threads or clocks, so the server and the simulator run the same code. All
+//! weights are computed and validated by the planner.
 
 mod controller;
 mod observe;

@@ -1,4 +1,5 @@
-//! What weighing remembers. Its times are times of prices, counted from the opening of the books: no clock is in them.
+//! State that cost evaluation carries from tick to tick. All times are in price time, counted from the creation of the
+//! state, so they do not depend on any clock.
 
 use crate::ids::{ClassIx, GroupIx, RegionIx};
 use crate::plan::Weight;
@@ -6,119 +7,118 @@ use crate::time::Millis;
 use crate::units::PicoDollars;
 use std::collections::VecDeque;
 
-/// The whole memory, by the indexes of one fleet.
+/// The complete cost state. Its indexes belong to one fleet revision.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Books {
-    /// How much time is booked.
+    /// Total price time accounted for.
     pub clock: Millis,
     /// The calendar month of `spent`: year × 12 + month − 1.
     pub month: u32,
-    /// By service.
+    /// Indexed by service.
     pub spent: Vec<Spent>,
-    /// By region.
+    /// Indexed by region.
     pub spells: Vec<Spells>,
-    /// The tallies of all regions together.
+    /// `Spells::changes` summed over all regions.
     pub pooled: Vec<Tally>,
-    /// By class and group.
+    /// Sorted by class and group.
     pub accounts: Vec<Account>,
 }
 
-/// What a service has spent in the month, by the model: no bill is read.
+/// A service's modelled spend in the current month. Actual bills are not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Spent {
-    /// On moves of any kind.
+    /// Cost of moves of any kind.
     pub moves: PicoDollars,
-    /// On running: the terms that are billed.
+    /// Running cost, counting only the billed terms.
     pub running: PicoDollars,
 }
 
-/// How often something came about against how often it would have by chance, in 1/65,536 of a sample.
+/// Observed and expected frequency of an event, in 1/65,536 of a sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally {
-    /// It did.
+    /// Observed occurrences.
     pub seen: u64,
-    /// It would have.
+    /// Occurrences expected by chance.
     pub chance: u64,
 }
 
-/// What is learned of the spells in which a region has spot machines, and has none.
+/// Learned history of the periods in which a region does and does not have spot capacity.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Spells {
-    /// It has some.
+    /// Whether spot capacity is available now.
     pub up: bool,
-    /// How long it has been as it is.
+    /// Time since `up` last changed.
     pub age: Millis,
-    /// Samples in which it had, against all; older ones fade.
+    /// Samples with spot capacity against all samples. Older samples decay.
     pub usual: Tally,
-    /// State and age of the last samples, the newest first.
+    /// State and age of the latest samples, newest first.
     pub past: VecDeque<u8>,
-    /// Changes by state, age and time ahead.
+    /// State changes, indexed by state, age and forecast horizon.
     pub changes: Vec<Tally>,
 }
 
 /// A region that lost weight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Left {
-    /// Which.
     pub region: RegionIx,
-    /// When.
+    /// Time at which it lost the weight.
     pub at: Millis,
 }
 
-/// What the flap budget keeps of a sequence of moves.
+/// The history of a sequence of moves that the flap budget needs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Trail {
     /// Moves that returned to a region within four hours of leaving it.
     pub flaps: u32,
-    /// What was left lately.
+    /// Regions that recently lost weight.
     pub left: Vec<Left>,
 }
 
-/// One way to spread a load: a state of the task system.
+/// One way to distribute a load; a state of the metrical task system.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Layout {
-    /// By rising region, summing to 10,000.
+    /// Sorted by region; sums to 10,000.
     pub weights: Vec<Weight>,
-    /// The work function: the least that being here by now could have cost, with moves a little dearer than they are.
+    /// Work function value: the lowest possible cost of ending in this layout now, with move costs slightly inflated.
     pub work: PicoDollars,
-    /// The same with moves as they are.
+    /// Like `work`, but with actual move costs.
     pub best: PicoDollars,
-    /// Of the sequence that costs `best`.
+    /// Move history of the sequence that costs `best`.
     pub trail: Trail,
-    /// When it last stood or was proposed; zero: a ramp only passed through it.
+    /// Last time the layout was active or proposed. Zero if a ramp only passed through it.
     pub wanted: Millis,
 }
 
-/// What an account has paid, and what others would have.
+/// An account's cumulative cost, and the cost of the policies it is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Totals {
-    /// How much time is booked.
+    /// Total price time accounted for.
     pub booked: Millis,
-    /// Running and moves, every term.
+    /// Running and move costs, including all terms.
     pub paid: PicoDollars,
-    /// Of that, moves.
+    /// The part of `paid` spent on moves.
     pub moving: PicoDollars,
-    /// By the best sequence of the feasible layouts that were weighed, in hindsight.
+    /// Cost of the best sequence, in hindsight, of the feasible layouts that were evaluated.
     pub best: PicoDollars,
-    /// By the cheapest of every moment, if moves were free.
+    /// Cost of always using the cheapest layout, if moves were free.
     pub floor: PicoDollars,
-    /// By the plain work function.
+    /// Cost of the plain work function algorithm.
     pub shadow: PicoDollars,
-    /// What the guard could not prevent: stays that rules forced, moves that others made.
+    /// Cost that the regret limit could not prevent: holds forced by rules, and moves made for other reasons.
     pub allowance: PicoDollars,
-    /// The dearest move so far.
+    /// Cost of the most expensive move so far.
     pub move_max: PicoDollars,
-    /// The most that one tick has cost above the floor.
+    /// Largest cost of a single tick above the floor.
     pub tick_max: PicoDollars,
-    /// What moves with enough evidence would have saved while rules refused them, before their cost; may be below zero.
+    /// Savings lost while rules blocked moves that had enough evidence, before move costs. May be negative.
     pub forgone: PicoDollars,
     /// Milligrams of CO₂e.
     pub carbon: u64,
-    /// Of any kind.
+    /// Number of moves of any kind.
     pub moves: u32,
 }
 impl Totals {
-    /// The certificate: what `paid` cannot pass, whatever the forecasts said (`docs/economics.md`).
+    /// Guaranteed upper bound on `paid`, regardless of forecasts (`docs/concepts/cost.md`).
     #[must_use]
     pub fn bound(&self) -> PicoDollars {
         let reserve = self.move_max.part(4, 1) + self.tick_max.part(3, 1);
@@ -126,27 +126,25 @@ impl Totals {
     }
 }
 
-/// The memory of one class for some clients.
+/// Cost state of one class, for one client group or for all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// Class.
     pub class: ClassIx,
-    /// Group; none: all together, as one site.
+    /// `None` covers all groups together, for a single-site class.
     pub group: Option<GroupIx>,
     /// Never empty.
     pub layouts: Vec<Layout>,
-    /// The one that stands.
+    /// Index of the active layout.
     pub at: usize,
-    /// Where the plain work function is.
+    /// Index of the layout chosen by the plain work function algorithm.
     pub shadow: usize,
-    /// The guard has taken over.
+    /// The regret limit was reached, so the account follows the plain work function algorithm.
     pub tracking: bool,
-    /// Paid here beyond what the work function remembers.
+    /// Cost paid in the active layout beyond what the work function records.
     pub overflow: PicoDollars,
-    /// What the last tick costs less if its ruling is followed.
+    /// Amount by which the last tick's cost drops if its decision is applied.
     pub rebate: PicoDollars,
-    /// Of its own moves.
+    /// History of this account's own moves.
     pub trail: Trail,
-    /// Sums.
     pub totals: Totals,
 }

@@ -1,15 +1,15 @@
-//! What is kept of a promotion: who was chosen, what proved the fence, and what may be lost.
+//! The record of a promotion: the chosen member, the proof of fencing, and the possible data loss.
 
 use crate::database::{Epoch, MemberId};
 use crate::obstacle::Refusal;
 use crate::time::{Millis, Wall};
 
-/// What proved that the old primary could acknowledge nothing any more.
+/// Proof that the old primary can no longer acknowledge writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Proof {
-    /// Its agent was sealed, had dropped its lease, and its PostgreSQL was gone.
+    /// Its agent was sealed and had dropped its lease, and its PostgreSQL had stopped.
     ConfirmedStop,
-    /// Its lease had run out by any clock, and the candidate was sealed and owed it nothing.
+    /// Its lease had expired on every clock, and the candidate was sealed with no outstanding promise to it.
     LeaseWaitedOut,
     /// Every proxy had closed its sessions.
     RoutesCut,
@@ -26,40 +26,41 @@ impl Proof {
     }
 }
 
-/// Which acknowledged writes the new primary may lack.
+/// Acknowledged writes that the new primary may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Loss {
-    /// None: writes waited for standbys, or the old primary handed over.
+    /// No loss: replication was synchronous, or the old primary switched over cleanly.
     Nothing,
-    /// The newest ones.
+    /// The most recent writes may be missing.
     Bounded {
-        /// It holds all that was acknowledged before, by the old primary's clock.
+        /// Every write acknowledged before this time, by the old primary's clock, is present.
         safe_until: Wall,
-        /// For so long after that the old primary may have served: to its last sign of life, and one lease more.
+        /// How long the old primary may have served after that: until it was last seen alive, plus one lease.
         span: Millis,
-        /// Bytes of log: what it lacks of the recorded position, and the unrecorded time at the recent peak rate. A load that rose
-        /// after the last record can exceed it.
+        /// Estimated WAL bytes: the gap to the recorded position, plus the unrecorded time at the recent peak rate. The
+        /// real loss can be larger if load rose after the last record.
         bytes: u64,
     },
-    /// Nobody can say: a person accepted that, or the bound was that of a choice before the last, which is not kept.
+    /// The loss is unknown: an operator accepted that, or the bound belonged to an earlier promotion that is no longer
+    /// stored.
     Unknown,
 }
 
-/// One promotion, as it was decided.
+/// The decision behind one promotion.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Choice {
-    /// Of the new primary.
+    /// The new primary's epoch.
     pub epoch: Epoch,
-    /// The old primary; none after a restore of the store.
+    /// The old primary. `None` after the store was restored.
     pub from: Option<MemberId>,
-    /// The new one.
+    /// The new primary.
     pub to: MemberId,
-    /// A person asked for it, and the old primary handed over all that it had.
+    /// An operator requested a switchover, and the old primary handed over all of its WAL.
     pub planned: bool,
-    /// Of the fence.
+    /// Proof that the old primary was fenced.
     pub proof: Proof,
-    /// What may be missing.
+    /// Writes that may be missing.
     pub loss: Loss,
-    /// Every other member, with all that spoke against it; nothing where it only ranked lower.
+    /// Every other member, with the reasons it was rejected. The list is empty for a member that only ranked lower.
     pub passed_over: Vec<(MemberId, Vec<Refusal>)>,
 }

@@ -1,21 +1,22 @@
-//! One replicated database: its members, positions in its log, and the record by which the store says who may write.
+//! Types for one replicated database: its members, WAL positions, and the store record that says which member may
+//! write.
 //!
-//! Owns plain data. Who becomes primary is the kernel's decision, who obeys is the agent's (`crates/promotion`).
+//! The planner chooses the primary, and the agent enforces that choice (`crates/promotion`).
 
 use crate::choice::Choice;
 use crate::obstacle::Obstacle;
 use crate::time::Wall;
 use std::fmt;
 
-/// Which life of the store a record belongs to. Rises with every restore; what was known before is void.
+/// The store generation that a record belongs to. Every restore increments it and invalidates earlier state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Incarnation(pub u64);
 
-/// Fencing token of one database. It only rises; one epoch has at most one primary.
+/// Fencing token of one database. It only increases, and each epoch has at most one primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub u64);
 impl Epoch {
-    /// The next higher one.
+    /// Returns the next epoch.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -27,24 +28,24 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// What every effect and every message about a database carries.
+/// The incarnation and epoch carried by every effect and message about a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Stamp {
-    /// The store's life.
+    /// The store's incarnation.
     pub incarnation: Incarnation,
-    /// The database's epoch in it.
+    /// The database's epoch within that incarnation.
     pub epoch: Epoch,
 }
 impl Stamp {
-    /// Not older than `other` in either number. Two stamps of which neither follows the other mean that somebody was not
-    /// heard after a restore: nobody obeys then.
+    /// Whether neither number is older than in `other`. If neither of two stamps follows the other, some member was
+    /// unreachable after a restore, and neither stamp is obeyed.
     #[must_use]
     pub fn follows(self, other: Self) -> bool {
         self.incarnation >= other.incarnation && self.epoch >= other.epoch
     }
 }
 
-/// A member's number within its database, 0 to 63: given when it joins, and not to another node later.
+/// A member's number within its database, 0 to 63. It is assigned on joining and never reused for another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u8);
 impl fmt::Display for MemberId {
@@ -57,60 +58,60 @@ impl fmt::Display for MemberId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Members(u64);
 impl Members {
-    /// Nobody.
+    /// The empty set.
     pub const NONE: Self = Self(0);
 
-    /// This one alone.
+    /// A set containing only `member`.
     #[must_use]
     pub fn only(member: MemberId) -> Self {
         Self(1_u64.checked_shl(u32::from(member.0)).unwrap_or(0))
     }
-    /// Whether `member` is in it.
+    /// Whether the set contains `member`.
     #[must_use]
     pub fn has(self, member: MemberId) -> bool {
         self.0 & Self::only(member).0 != 0
     }
-    /// All who are in either.
+    /// Set union.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
-    /// All who are in both.
+    /// Set intersection.
     #[must_use]
     pub fn both(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
-    /// All who are not in `other`.
+    /// Set difference.
     #[must_use]
     pub fn but(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
-    /// Whether everybody here is in `other`.
+    /// Whether this is a subset of `other`.
     #[must_use]
     pub fn within(self, other: Self) -> bool {
         self.but(other).is_empty()
     }
-    /// A bit for each, the lowest for member 0.
+    /// One bit per member; bit 0 is member 0.
     #[must_use]
     pub fn bits(self) -> u64 {
         self.0
     }
-    /// The set with these bits.
+    /// The inverse of [`Self::bits`].
     #[must_use]
     pub fn of_bits(bits: u64) -> Self {
         Self(bits)
     }
-    /// Nobody is in it.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
-    /// How many are in it.
+    /// The number of members.
     #[must_use]
     pub fn len(self) -> u32 {
         self.0.count_ones()
     }
-    /// Everybody, by rising number.
+    /// Iterates in ascending order.
     pub fn iter(self) -> impl Iterator<Item = MemberId> {
         (0..64).map(MemberId).filter(move |m| self.has(*m))
     }
@@ -132,29 +133,29 @@ impl fmt::Display for Members {
     }
 }
 
-/// A byte's place in PostgreSQL's log.
+/// A byte offset in PostgreSQL's WAL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Lsn(pub u64);
 impl Lsn {
-    /// How many bytes of log lie between; zero when `earlier` is not earlier.
+    /// WAL bytes since `earlier`, or zero if `earlier` is ahead.
     #[must_use]
     pub fn beyond(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 impl fmt::Display for Lsn {
-    /// As PostgreSQL writes it: `0/65B8A90`.
+    /// Uses PostgreSQL's format: `0/65B8A90`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:X}/{:X}", self.0 >> 32, self.0 & 0xffff_ffff)
     }
 }
 
-/// Where a log stands. Ordered as a failover judges it: first the timeline, then the place on it.
+/// A WAL position. Ordered by timeline, then by LSN, as failover compares them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position {
-    /// PostgreSQL's timeline: rises with every promotion.
+    /// PostgreSQL's timeline, which increases with every promotion.
     pub timeline: u32,
-    /// The place on it.
+    /// Offset within the timeline.
     pub lsn: Lsn,
 }
 impl fmt::Display for Position {
@@ -163,106 +164,110 @@ impl fmt::Display for Position {
     }
 }
 
-/// What the primary last told the store of itself, with a renewal of its lease.
+/// The status that the primary wrote to the store with its latest lease renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sample {
-    /// How far its log was flushed.
+    /// Its flushed WAL position.
     pub position: Position,
     /// PostgreSQL's system identifier: equal for all copies of one database.
     pub system: u64,
-    /// When, by the primary's own clock, which also dates its heartbeat rows: the two are compared with each other alone.
+    /// Sample time by the primary's own clock. It is only ever compared with heartbeat rows, which use the same clock.
     pub taken: Wall,
 }
 
-/// Whom the primary waits for before it acknowledges a write: `ANY quorum (of)`.
+/// The standbys that the primary waits for before acknowledging a write: `ANY quorum (of)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SyncMode {
-    /// How many standbys hold a write before it is acknowledged; 0: none need to, replication is asynchronous.
+    /// Number of standbys that must have a write before it is acknowledged. 0 means asynchronous replication.
     pub quorum: u8,
-    /// The standbys that count.
+    /// The standbys that count towards the quorum.
     pub of: Members,
 }
 impl SyncMode {
-    /// How many of them must be read so that at least one holds every acknowledged write: n − k + 1.
+    /// Number of standbys to read so that at least one has every acknowledged write: n − k + 1.
     #[must_use]
     pub fn enough(self) -> u32 {
         (self.of.len() + 1).saturating_sub(u32::from(self.quorum))
     }
 }
 
-/// Who belongs to the database.
+/// The membership of a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Roster {
-    /// All members that the configuration names.
+    /// All configured members.
     pub members: Members,
-    /// Those that the primary counts, itself included: it asks each of them when the store is away, and only they may follow it.
+    /// Members that the primary has acknowledged, including itself. It polls each of them while the store is
+    /// unreachable, and only they may succeed it.
     pub acknowledged: Members,
-    /// Those that the primary is to stop counting, and not to count again.
+    /// Members that the primary must stop counting and must not acknowledge again.
     pub leaving: Members,
 }
 
-/// What proves that the old primary's clients are cut off.
+/// The mechanism that cuts off the old primary's clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum FencedBy {
-    /// Clients come through the agent's gate, which is open under a lease only.
+    /// Clients connect through the agent's gate, which is open only while it holds a lease.
     #[default]
     Lease,
-    /// There is no gate (`route_fenced`): clients come through proxies, and each must have cut them.
+    /// There is no gate (`route_fenced`). Clients connect through proxies, and every proxy must have closed their
+    /// sessions.
     Routes,
 }
 
-/// How much a person accepts to lose, typed with the break-glass.
+/// The data loss that an operator accepts when using break-glass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LossBound {
-    /// At most what was written in so long a time.
+    /// At most the writes from this much time.
     UpTo(crate::Millis),
-    /// Whatever the most advanced candidate lacks, known or not.
+    /// Anything that the most advanced candidate is missing, even if the amount is unknown.
     Whatever,
 }
 
-/// How far a failover is.
+/// The progress of a failover.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
-    /// The primary serves.
+    /// The primary is serving.
     Steady,
-    /// The epoch has risen: nobody gets a lease until the old primary is proven to be cut off and a candidate is found.
+    /// The epoch was incremented. No lease is granted until the old primary is provably fenced and a candidate is
+    /// found.
     Fencing,
-    /// This candidate is told to become primary.
+    /// This candidate has been instructed to become primary.
     Promoting(MemberId),
-    /// The new primary accepts writes; routes follow.
+    /// The new primary accepts writes, and routes are being updated.
     Routing,
-    /// Routes stand; the members that do not follow the new primary are rebuilt.
+    /// Routes are in place. Members that do not replicate from the new primary are being rebuilt.
     Rebuilding,
-    /// Nobody can be promoted. It goes on by itself when the facts allow it.
+    /// No member can be promoted. The failover resumes automatically once the blocker clears.
     Blocked(Obstacle),
 }
 
 /// The store's record of one database. Every change is a compare-and-set on its revision.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Record {
-    /// Incarnation and epoch in force.
+    /// The current incarnation and epoch.
     pub stamp: Stamp,
-    /// How far a failover is.
+    /// The progress of the failover, if any.
     pub phase: Phase,
-    /// Who last held the lease; nobody after a restore of the store, whose record may name the wrong one.
+    /// The last lease holder. `None` after the store was restored, because the restored record may name the wrong
+    /// member.
     pub primary: Option<MemberId>,
-    /// Who was told to become primary since then, and never held the lease.
+    /// Members instructed to become primary since then that never held the lease.
     pub tried: Members,
-    /// Who belongs to it.
     pub roster: Roster,
-    /// The primary's last word of itself.
+    /// The primary's last reported status.
     pub sample: Option<Sample>,
-    /// The synchronous mode in force.
+    /// The current synchronous replication mode.
     pub sync: SyncMode,
-    /// How the old primary is cut off.
+    /// How the old primary is fenced.
     pub fenced_by: FencedBy,
-    /// The loss that a person accepted for the promotion of this epoch.
+    /// The data loss that an operator accepted for this epoch's promotion.
     pub glass: Option<LossBound>,
-    /// Whom a person wants as the next primary: the old one hands over all that it has. Cleared with the next lease.
+    /// The member that an operator requested as the next primary; the old primary hands over all of its WAL first.
+    /// Cleared with the next lease.
     pub heir: Option<MemberId>,
-    /// The newest promotion, and why it was safe.
+    /// The latest promotion, and why it was safe.
     pub choice: Option<Choice>,
-    /// The fastest that the primary's log has lately grown, in bytes a second.
+    /// The primary's recent peak WAL rate, in bytes per second.
     pub peak_rate: u64,
 }
 
@@ -274,7 +279,7 @@ mod tests {
     fn a_position_reads_as_postgres_writes_it() {
         assert_eq!(Lsn(0x1_065B_8A90).to_string(), "1/65B8A90");
         let (old, new) = (Position { timeline: 1, lsn: Lsn(9) }, Position { timeline: 2, lsn: Lsn(3) });
-        assert!(new > old, "a later timeline is further, wherever it stands");
+        assert!(new > old, "a later timeline is ahead, regardless of the LSN");
     }
 
     #[test]

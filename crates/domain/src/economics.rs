@@ -1,32 +1,32 @@
-//! What a fleet declares of money and carbon: machines, tariffs, what each class consumes, budgets.
+//! A fleet's cost and carbon configuration: instance pools, tariffs, per-class resource usage, and budgets.
 //!
-//! A GB is 2³⁰ bytes and a month of storage 730 hours, as the providers bill them.
+//! A GB is 2³⁰ bytes and a month of storage is 730 hours, matching how providers bill.
 
 use crate::ids::{ClassIx, ProviderIx, RegionIx, ServiceIx};
 use crate::time::Millis;
 use crate::units::{Bps, MilliRps, PicoDollars};
 
-/// Bytes of a billed gigabyte.
+/// Bytes per billed gigabyte.
 pub const GB: u64 = 1 << 30;
 
-/// Everything that the full cost is made of, but the figures of the feeds.
+/// All inputs to the cost model except the values that come from feeds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Economics {
-    /// Between two weighings; above zero.
+    /// Interval between cost evaluations. Must be positive.
     pub tick: Millis,
-    /// How long an hour of prices lasts; above zero. Shorter than an hour in rehearsals only.
+    /// Real duration of one hour of price time. Must be positive; shorter than an hour only in simulations.
     pub hour: Millis,
-    /// Of a tonne of CO₂e. Zero: carbon is reported and decides nothing.
+    /// Price per tonne of CO₂e. If zero, carbon is reported but does not affect decisions.
     pub carbon_price: PicoDollars,
-    /// The one way in which carbon is counted: readings of another are refused.
+    /// The carbon accounting method. Readings that use another method are rejected.
     pub carbon_method: CarbonMethod,
-    /// By rising region, one each at most. A region without one costs its `cost_per_million`.
+    /// Sorted by region, at most one each. A region without a pool costs its `cost_per_million`.
     pub pools: Vec<Pool>,
-    /// By rising provider, one each at most. A provider without one charges for machines alone.
+    /// Sorted by provider, at most one each. A provider without a tariff charges only for instances.
     pub tariffs: Vec<Tariff>,
-    /// By rising class, one each at most. A class without one follows rings and `cost_per_million`.
+    /// Sorted by class, at most one each. A class without a workload is routed by rings and `cost_per_million`.
     pub workloads: Vec<Workload>,
-    /// By rising service, one each at most.
+    /// Sorted by service, at most one each.
     pub budgets: Vec<Budget>,
 }
 
@@ -46,46 +46,47 @@ impl Default for Economics {
 }
 
 impl Economics {
-    /// The machines of a region.
+    /// The instance pool of a region.
     #[must_use]
     pub fn pool(&self, region: RegionIx) -> Option<&Pool> {
         self.pools.binary_search_by_key(&region, |p| p.region).ok().map(|at| &self.pools[at])
     }
-    /// What a provider charges besides.
+    /// A provider's charges other than for instances.
     #[must_use]
     pub fn tariff(&self, provider: ProviderIx) -> Option<&Tariff> {
         self.tariffs.iter().find(|t| t.provider == provider)
     }
-    /// What a class consumes; none: it is not weighed.
+    /// A class's resource usage, or `None` if the class is not cost-managed.
     #[must_use]
     pub fn workload(&self, class: ClassIx) -> Option<&Workload> {
-        // Where every class is weighed there is nothing to search.
+        // Fast path: when every class is cost-managed, the class index is the position.
         if let Some(workload) = self.workloads.get(class.at()).filter(|w| w.class == class) {
             return Some(workload);
         }
         self.workloads.binary_search_by_key(&class, |w| w.class).ok().map(|at| &self.workloads[at])
     }
-    /// What a service may spend.
+    /// A service's budget.
     #[must_use]
     pub fn budget(&self, service: ServiceIx) -> Option<&Budget> {
         self.budgets.binary_search_by_key(&service, |b| b.service).ok().map(|at| &self.budgets[at])
     }
-    /// The time of prices that passes in so much time of clocks.
+    /// Converts a real duration to price time.
     #[must_use]
     pub fn priced(&self, span: Millis) -> Millis {
         Millis(span.0.saturating_mul(Millis::HOUR.0) / self.hour.0.max(1))
     }
 }
 
-/// How a kilowatt-hour is turned into carbon. All are location-based (GHG Protocol, Scope 2 Guidance): no certificate counts.
+/// Method for converting kilowatt-hours to carbon. All are location-based (GHG Protocol, Scope 2 Guidance), so
+/// certificates do not count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum CarbonMethod {
-    /// The grid's mean, with building and fuelling its plants.
+    /// Grid average, including the construction and fuel supply of power plants.
     #[default]
     AverageLifecycle,
-    /// The grid's mean, of burning alone.
+    /// Grid average, combustion only.
     AverageDirect,
-    /// Of the plant that answers one kilowatt-hour more.
+    /// Emissions of the plant that supplies one additional kilowatt-hour.
     Marginal,
 }
 impl CarbonMethod {
@@ -100,96 +101,96 @@ impl CarbonMethod {
     }
 }
 
-/// The machines of one region: one type, bought on demand, as spot, or mixed.
+/// The instances of one region: a single type, bought on demand, as spot, or both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
-    /// Where.
     pub region: RegionIx,
-    /// Of a machine-hour on demand, until a feed says another. Readings are held against it.
+    /// On-demand price per instance-hour, used until a feed supplies one. Readings are validated against it.
     pub list_price: PicoDollars,
-    /// The part of the machines that are spot while spot is to be had. Above zero it needs a feed of spot prices.
+    /// Share of instances that are spot while spot is available. A share above zero requires a spot price feed.
     pub spot_share: Bps,
-    /// Spot machines kept beyond need against evictions, as a part of those needed: paid for, and not filled for money.
+    /// Extra spot instances kept as a buffer against evictions, as a share of those needed. They are paid for, but
+    /// economic moves do not fill them.
     pub spare: Bps,
-    /// What a machine draws, with its part of the building.
+    /// Power draw per instance, including its share of data centre overhead.
     pub watts: u32,
-    /// Milligrams of CO₂e per kWh until a feed says another; none: a feed must, where carbon has a price.
+    /// Milligrams of CO₂e per kWh, used until a feed supplies a value. If `None` and carbon has a price, a feed is
+    /// required.
     pub carbon: Option<u64>,
 }
 
-/// One step of a price that falls with the month's volume.
+/// One tier of a price that falls with monthly volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tier {
-    /// From so many GB a month on.
+    /// Monthly volume in GB at which the tier starts.
     pub from_gb: u64,
-    /// Of each of them.
+    /// Price per GB in this tier.
     pub per_gb: PicoDollars,
 }
 
-/// What one provider charges beside machines.
+/// A provider's charges other than for instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tariff {
-    /// Whose.
     pub provider: ProviderIx,
-    /// To clients and to other providers; by rising volume, the first from 0.
+    /// Egress to clients and other providers. Sorted by volume; the first tier starts at 0.
     pub internet: Vec<Tier>,
-    /// GB a month that the account sends anyway: the tiers are entered there.
+    /// GB per month that the account sends regardless. Tier lookup starts from this volume.
     pub base_gb: u64,
-    /// Of a GB to its own regions in the same area.
+    /// Price per GB to the provider's own regions in the same area.
     pub same_area: PicoDollars,
-    /// Of a GB to its own regions elsewhere.
+    /// Price per GB to the provider's own regions in other areas.
     pub other_area: PicoDollars,
-    /// Of a GB through NAT.
+    /// Price per GB through NAT.
     pub nat_per_gb: PicoDollars,
-    /// Of an hour of a NAT gateway.
+    /// Price per NAT gateway per hour.
     pub nat_hourly: PicoDollars,
-    /// Of a million DNS queries.
+    /// Price per million DNS queries.
     pub dns_per_million: PicoDollars,
-    /// Of an hour of a public IPv4 address.
+    /// Price per public IPv4 address per hour.
     pub address_hourly: PicoDollars,
-    /// Of a GB of snapshots for a month.
+    /// Price per GB of snapshots per month.
     pub snapshot_per_gb: PicoDollars,
 }
 
-/// What a class consumes wherever it runs, and what moving it takes beside `Class::migration_cost`.
+/// The resources that a class uses wherever it runs, and its move costs in addition to `Class::migration_cost`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Workload {
-    /// Which.
     pub class: ClassIx,
-    /// What one machine carries; above zero.
+    /// Load that one instance can serve. Must be positive.
     pub per_machine: MilliRps,
-    /// It holds state: money moves it whole, for all client groups, to one region.
+    /// The class is stateful: an economic move takes all of it, for all client groups, to one region.
     pub one_site: bool,
     /// Bytes to the client, per request.
     pub response_bytes: u64,
     /// Bytes through NAT, per request.
     pub nat_bytes: u64,
-    /// Replication and copies to other providers pass the sender's NAT.
+    /// Replication and copies to other providers go through the sender's NAT.
     pub behind_nat: bool,
-    /// The part of the requests that ask DNS.
+    /// Share of requests that make a DNS query.
     pub dns_share: Bps,
     /// Public IPv4 addresses.
     pub addresses: u32,
-    /// Bytes of state: kept as a snapshot, copied by a move.
+    /// Bytes of state, stored as a snapshot and copied on each move.
     pub volume: u64,
-    /// Bytes an hour to each replica.
+    /// Bytes per hour sent to each replica.
     pub replication_bytes: u64,
-    /// Where its replicas stand.
+    /// Regions that host its replicas.
     pub replicas: Vec<RegionIx>,
-    /// What replicating takes beyond its machines, as a part of them.
+    /// Extra compute for replication, as a share of the class's instances.
     pub replication_cpu: Bps,
-    /// For so long a move runs both sides.
+    /// How long both the source and the destination run during a move.
     pub overlap: Millis,
-    /// Of a millisecond of round trip, per million requests.
+    /// Price per millisecond of round-trip time, per million requests.
     pub latency_price: PicoDollars,
-    /// Money moves it to no region whose measured round trip is longer; none: to no farther ring than it needs.
+    /// Economic moves avoid regions with a longer measured round-trip time. If `None`, they use no farther ring than
+    /// necessary.
     pub rtt_max: Option<Millis>,
-    /// Nor to shares whose mean round trip is longer.
+    /// Economic moves avoid layouts with a longer mean round-trip time.
     pub rtt_mean_max: Option<Millis>,
 }
 
 impl Workload {
-    /// One that consumes machines and nothing else.
+    /// A workload that uses only instances.
     #[must_use]
     pub fn plain(class: ClassIx, per_machine: MilliRps) -> Self {
         Self {
@@ -213,13 +214,12 @@ impl Workload {
     }
 }
 
-/// What a service may spend in a calendar month (UTC). No budget holds a safety move.
+/// A service's budget per calendar month (UTC). Budgets never block a safety move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
-    /// Whose.
     pub service: ServiceIx,
-    /// On moves: an economic one that would pass it is refused.
+    /// Limit on move costs. An economic move that would exceed it is rejected.
     pub moves: Option<PicoDollars>,
-    /// In all: passing it is reported, and no request is refused for it.
+    /// Limit on total cost. Exceeding it is reported, but no request is refused.
     pub total: Option<PicoDollars>,
 }

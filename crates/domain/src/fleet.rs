@@ -1,4 +1,4 @@
-//! What exists and what is promised: the validated fleet. Built only by `config` (and by tests).
+//! The validated fleet configuration. Only `config` and tests construct it.
 
 use crate::economics::Economics;
 use crate::ids::{
@@ -10,52 +10,52 @@ use crate::units::{Bps, MilliRps, PicoDollars};
 use crate::verdict::Accused;
 use std::collections::BTreeSet;
 
-/// The whole configuration of one revision. Indexes of one fleet never apply to another.
+/// The complete configuration at one revision. Indexes from one fleet are never valid in another.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Fleet {
     /// Hash of the canonical encoding.
     pub revision: Revision,
-    /// Clouds, and places outside them that only hold vantages.
+    /// Cloud providers, plus non-cloud locations that only host vantages.
     pub providers: Vec<Provider>,
-    /// Parts of the world; rings are made of them.
+    /// Geographic areas, from which rings are built.
     pub areas: Vec<Area>,
-    /// All regions, vantage-only places included.
+    /// All regions, including vantage-only ones.
     pub regions: Vec<Region>,
     /// All services.
     pub services: Vec<Service>,
     /// All residency classes, grouped by service in order.
     pub classes: Vec<Class>,
-    /// All endpoints; the order is the target index of vantage reports.
+    /// All endpoints. An endpoint's position is its target index in vantage reports.
     pub endpoints: Vec<Endpoint>,
-    /// Providers' own APIs that are probed, in provider order, one each at most; as targets they follow the endpoints.
+    /// Probed provider APIs, sorted by provider, at most one each. Their target indexes follow those of the endpoints.
     pub apis: Vec<ProviderApi>,
-    /// All configured probers: the electorate is drawn from these, alive or not.
+    /// All configured probers. Voters are drawn from this list, whether or not they are alive.
     pub vantages: Vec<Vantage>,
-    /// Hosts outside the fleet by which a vantage knows that it is itself connected.
+    /// External hosts that a vantage probes to check its own connectivity.
     pub references: Vec<Reference>,
     /// Client groups: edges that get the same splits.
     pub groups: Vec<ClientGroup>,
     /// Safety rules.
     pub rules: Rules,
-    /// Money and carbon; none: every class follows rings and `cost_per_million`.
+    /// Cost and carbon settings. If `None`, every class is routed by rings and `cost_per_million`.
     pub economics: Option<Economics>,
     /// Clusters and the workloads placed on them.
     pub kubernetes: Kubernetes,
 }
 
 impl Fleet {
-    /// How many targets a vantage report speaks of: the endpoints, then the providers' APIs.
+    /// Number of targets in a vantage report: the endpoints, then the provider APIs.
     #[must_use]
     pub fn targets(&self) -> usize {
         self.endpoints.len() + self.apis.len()
     }
-    /// Whether the full cost decides where the class goes.
+    /// Whether the cost model decides where the class runs.
     #[must_use]
     #[inline]
     pub fn is_weighed(&self, class: ClassIx) -> bool {
         self.economics.as_ref().is_some_and(|e| e.workload(class).is_some())
     }
-    /// Whether the class holds state, and is to stand in one region.
+    /// Whether the class is stateful and must run in a single region.
     #[must_use]
     pub fn is_one_site(&self, class: ClassIx) -> bool {
         self.economics.as_ref().and_then(|e| e.workload(class)).is_some_and(|w| w.one_site)
@@ -72,7 +72,7 @@ impl Fleet {
         let c = &self.classes[class.at()];
         format!("{}/{}", self.services[c.service.at()].name, c.name)
     }
-    /// The name of what a verdict is about.
+    /// The display name of a verdict's subject.
     #[must_use]
     pub fn accused_name(&self, of: Accused) -> String {
         match of {
@@ -81,46 +81,46 @@ impl Fleet {
             Accused::Endpoint(e) => self.endpoints[e.at()].name.to_string(),
         }
     }
-    /// The index of the region so named.
+    /// Looks up a region by name.
     #[must_use]
     pub fn region(&self, name: &RegionName) -> Option<RegionIx> {
         self.regions.iter().position(|r| &r.name == name).map(RegionIx::from)
     }
-    /// The index of the provider so named.
+    /// Looks up a provider by name.
     #[must_use]
     pub fn provider(&self, name: &Name) -> Option<ProviderIx> {
         self.providers.iter().position(|p| &p.name == name).map(ProviderIx::from)
     }
-    /// The index of the service so named.
+    /// Looks up a service by name.
     #[must_use]
     pub fn service(&self, name: &Name) -> Option<ServiceIx> {
         self.services.iter().position(|s| &s.name == name).map(ServiceIx::from)
     }
-    /// The index of the client group so named.
+    /// Looks up a client group by name.
     #[must_use]
     pub fn group(&self, name: &Name) -> Option<GroupIx> {
         self.groups.iter().position(|g| &g.name == name).map(GroupIx::from)
     }
-    /// The index of the vantage so named.
+    /// Looks up a vantage by name.
     #[must_use]
     pub fn vantage(&self, name: &Name) -> Option<VantageIx> {
         self.vantages.iter().position(|v| &v.name == name).map(VantageIx::from)
     }
-    /// Distance of `region` from clients of `group`: 0 is the nearest ring. Regions outside every declared
-    /// ring stand one ring behind the last.
+    /// Distance of `region` from the clients of `group`; 0 is the nearest ring. Regions outside every declared ring are
+    /// one ring beyond the last.
     #[must_use]
     pub fn ring(&self, group: GroupIx, region: RegionIx) -> usize {
         let area = &self.areas[self.groups[group.at()].area.at()];
         let of = self.regions[region.at()].area;
         area.rings.iter().position(|ring| ring.contains(&of)).unwrap_or(area.rings.len())
     }
-    /// Whether `class` may be served from `region` at all, by the configuration alone.
+    /// Whether the configuration allows serving `class` from `region`, before policy is applied.
     #[must_use]
     #[inline]
     pub fn permits(&self, class: ClassIx, region: RegionIx) -> bool {
         self.classes[class.at()].permitted.holds(self.regions[region.at()].jurisdiction)
     }
-    /// Whether clients of `group` may be answered for `class` where they stand.
+    /// Whether `class` may be served in the jurisdiction of `group`.
     #[must_use]
     pub fn permits_group(&self, class: ClassIx, group: GroupIx) -> bool {
         self.classes[class.at()].permitted.holds(self.groups[group.at()].jurisdiction)
@@ -133,17 +133,16 @@ impl Fleet {
     }
 }
 
-/// A cloud, or a place outside the clouds that only holds vantages.
+/// A cloud provider, or a non-cloud location that only hosts vantages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provider {
     /// `aws`.
     pub name: Name,
 }
 
-/// Where a provider's own API (its control plane: launching machines, changing load balancers) is asked how it does.
+/// The probe target for a provider's control-plane API, which launches instances and changes load balancers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProviderApi {
-    /// Whose.
     pub provider: ProviderIx,
     /// IP address or host name.
     pub host: String,
@@ -153,12 +152,12 @@ pub struct ProviderApi {
     pub check: Check,
 }
 
-/// A part of the world. `rings[0]` is the nearest ring as seen from here and holds the area itself.
+/// A geographic area. `rings[0]` is the nearest ring and contains the area itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Area {
     /// `europe`.
     pub name: Name,
-    /// Areas by growing distance.
+    /// Areas in order of increasing distance.
     pub rings: Vec<Vec<AreaIx>>,
 }
 
@@ -169,19 +168,19 @@ pub struct Region {
     pub name: RegionName,
     /// Its provider.
     pub provider: ProviderIx,
-    /// The country whose law holds there.
+    /// The country whose law applies.
     pub jurisdiction: Jurisdiction,
-    /// Where it lies.
+    /// Its geographic area.
     pub area: AreaIx,
     /// Envoy's zone within the locality, where declared.
     pub zone: Option<Name>,
-    /// What it can carry at 100 %, all services together, with every endpoint up.
+    /// Capacity at 100% utilisation with every endpoint up, shared by all services.
     pub capacity: MilliRps,
     /// The share of `capacity` that weights may fill.
     pub safe_utilisation: Bps,
     /// Static cost of a million requests, everything included.
     pub cost_per_million: PicoDollars,
-    /// Holds vantages only: no endpoint may be placed here.
+    /// The region hosts only vantages and may not have endpoints.
     pub vantage_only: bool,
 }
 
@@ -190,7 +189,7 @@ pub struct Region {
 pub struct Service {
     /// `payroll`.
     pub name: Name,
-    /// Where edges listen.
+    /// The address on which edges listen.
     pub listener: Listener,
     /// Host names, lower case; `*` alone or a leading `*.` as in Envoy.
     pub domains: Vec<String>,
@@ -198,7 +197,8 @@ pub struct Service {
     pub routes: Vec<Route>,
     /// Its classes, in order of `Fleet::classes`.
     pub classes: Vec<ClassIx>,
-    /// Takes the requests that match no class; none: only the intersection of all permitted sets may.
+    /// The class for requests that match no other. If `None`, they may be served only from the intersection of all
+    /// permitted sets.
     pub unmatched: Option<ClassIx>,
     /// How its endpoints are probed.
     pub check: Check,
@@ -220,15 +220,15 @@ pub struct Listener {
 pub struct Route {
     /// Path prefix, `/` at least.
     pub prefix: String,
-    /// Whole request; 0 for none (long streams).
+    /// Timeout for the whole request. 0 disables it, for long streams.
     pub timeout: Millis,
-    /// One try.
+    /// Timeout for one attempt.
     pub per_try_timeout: Millis,
-    /// Retries besides the first try, for requests that may be repeated.
+    /// Retries after the first attempt, for requests that are safe to repeat.
     pub retries: u8,
 }
 
-/// How one class is told from the others.
+/// The rule that assigns a request to a class.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClassMatch {
     /// The header has exactly this value. Name in lower case.
@@ -242,7 +242,7 @@ pub enum ClassMatch {
     Host(String),
 }
 
-/// The countries where a class may be.
+/// The countries in which a class may be served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Permitted {
     /// No limit.
@@ -262,35 +262,33 @@ impl Permitted {
     }
 }
 
-/// A residency class: a slice of a service with one permitted set.
+/// A residency class: the part of a service's traffic that shares one set of permitted countries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Class {
     /// `eu`.
     pub name: Name,
     /// Its service.
     pub service: ServiceIx,
-    /// Where it may be.
+    /// Countries in which it may be served.
     pub permitted: Permitted,
-    /// What selects it.
+    /// The rule that selects its requests.
     pub matched_by: ClassMatch,
-    /// Whether a client can choose the class by itself (a header that nothing before the edge sets or strips).
+    /// Whether a client can choose the class itself, through a header that nothing in front of the edge sets or strips.
     pub client_can_set: bool,
     /// 0 is the highest; the highest number is shed first.
     pub priority: u8,
     /// Load per client group.
     pub demand: Vec<Demand>,
-    /// The largest share that one provider carries when others can carry the rest.
+    /// Maximum share on one provider, as long as other providers can carry the rest.
     pub provider_share_max: Bps,
-    /// One-off cost of moving this class; 0 needs no regret.
+    /// One-off cost of moving this class. If 0, a move does not wait for regret to accumulate.
     pub migration_cost: PicoDollars,
 }
 
 /// Declared load of a class at one client group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Demand {
-    /// Where the clients are.
     pub group: GroupIx,
-    /// How much.
     pub load: MilliRps,
 }
 
@@ -314,44 +312,45 @@ pub struct Endpoint {
 pub struct Check {
     /// Protocol.
     pub kind: CheckKind,
-    /// Between starts of two probes.
+    /// Interval between the starts of consecutive probes.
     pub interval: Millis,
-    /// The longest a probe may take; the prober shortens it by the target's own round-trip time.
+    /// Maximum probe duration. The prober shortens it based on the target's round-trip time.
     pub timeout: Millis,
-    /// Failures in a row before a vantage calls the target failing.
+    /// Consecutive failures before a vantage reports the target as failing.
     pub unhealthy_after: u8,
-    /// Successes in a row before a vantage calls it well again.
+    /// Consecutive successes before a vantage reports it as healthy again.
     pub healthy_after: u8,
-    /// What people do, asked beside that; none: nothing is.
+    /// An optional additional probe that imitates a user request.
     pub user_path: Option<UserPath>,
 }
 
 impl Check {
     /// The shortest interval between two probes of one target.
     pub const INTERVAL_MIN: Millis = Millis(50);
-    /// The longest.
+    /// The longest interval between two probes of one target.
     pub const INTERVAL_MAX: Millis = Millis(600_000);
     /// The shortest time-out of a probe.
     pub const TIMEOUT_MIN: Millis = Millis(10);
-    /// The longest.
+    /// The longest time-out of a probe.
     pub const TIMEOUT_MAX: Millis = Millis(60_000);
-    /// So many targets one prober takes, which may have to probe all there are.
+    /// Maximum targets per prober. One prober may have to probe every target in the fleet.
     pub const TARGETS_MAX: usize = 4_000;
 
-    /// Whether a probe can send `text` as path, host or gRPC service: no spaces, control or other characters that HTTP forbids there.
+    /// Whether `text` is valid as a probe's path, host or gRPC service: no spaces, control characters or other
+    /// characters that HTTP forbids there.
     #[must_use]
     pub fn is_sendable(text: &str) -> bool {
         text.bytes().all(|b| b.is_ascii_graphic())
     }
 
-    /// Whether `text` is a header's name in lower case (RFC 9110, token).
+    /// Whether `text` is a lower-case header name (RFC 9110, token).
     #[must_use]
     pub fn is_header(text: &str) -> bool {
         let token = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"!#$%&'*+-.^_`|~".contains(&b);
         (1..=128).contains(&text.len()) && text.bytes().all(token)
     }
 
-    /// The user path as a check of its own, with the streaks of this one.
+    /// Converts the user path to a standalone check with the same thresholds as this one.
     #[must_use]
     pub fn of_user_path(&self) -> Option<Self> {
         let UserPath { path, tls, host, header: _, interval, timeout } = self.user_path.as_ref()?;
@@ -366,36 +365,36 @@ impl Check {
     }
 }
 
-/// A request like those of people, which an endpoint answers only if it can serve them: a GET answers 200-299. Where it does
-/// not and the health check is well, the endpoint is gray and never Down.
+/// A probe that imitates a user request: a GET that must return 200-299. If it fails while the health check passes, the
+/// endpoint is gray, never Down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserPath {
     /// Path with leading `/`.
     pub path: String,
     /// Over TLS.
     pub tls: bool,
-    /// `Host` to send; the endpoint's host where none.
+    /// `Host` header to send. Defaults to the endpoint's host.
     pub host: Option<String>,
-    /// One more header, its name in lower case and its value: where a class is told by one.
+    /// An extra header as (lower-case name, value), for classes that are matched by header.
     pub header: Option<(String, String)>,
-    /// Between starts of two probes; within the bounds of [`Check`].
+    /// Interval between the starts of consecutive probes, within the bounds of [`Check`].
     pub interval: Millis,
-    /// The longest a probe may take; the prober shortens it by the path's own round-trip time.
+    /// Maximum probe duration. The prober shortens it based on this path's round-trip time.
     pub timeout: Millis,
 }
 
 impl UserPath {
-    /// Headers that a probe sends by itself, or that would change what it asks.
+    /// Headers that the probe sets itself, or that would change the meaning of the request.
     const TAKEN: [&str; 8] =
         ["accept", "connection", "content-length", "expect", "host", "transfer-encoding", "upgrade", "user-agent"];
 
-    /// Whether a probe can send one more header of this name: [`Check::is_header`], and none that it sets itself.
+    /// Whether `name` is valid for the extra header: it passes [`Check::is_header`] and is not reserved.
     #[must_use]
     pub fn is_header_name(name: &str) -> bool {
         Check::is_header(name) && !Self::TAKEN.contains(&name)
     }
 
-    /// Whether a probe can send this value: visible characters, spaces only between them.
+    /// Whether `value` is valid for the extra header: visible characters, with no leading or trailing spaces.
     #[must_use]
     pub fn is_header_value(value: &str) -> bool {
         let visible = value.bytes().all(|b| b.is_ascii_graphic() || b == b' ');
@@ -406,34 +405,35 @@ impl UserPath {
 /// Probe protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckKind {
-    /// A connection opens.
+    /// Passes if a connection opens.
     Tcp,
-    /// GET answers 200-299.
+    /// Passes if a GET returns 200-299.
     Http {
         /// Path with leading `/`.
         path: String,
         /// Over TLS.
         tls: bool,
-        /// `Host` to send; the endpoint's host where none.
+        /// `Host` header to send. Defaults to the endpoint's host.
         host: Option<String>,
     },
-    /// `grpc.health.v1.Health/Check` answers SERVING (<https://github.com/grpc/grpc/blob/master/doc/health-checking.md>).
+    /// Passes if `grpc.health.v1.Health/Check` returns SERVING
+    /// (<https://github.com/grpc/grpc/blob/master/doc/health-checking.md>).
     Grpc {
-        /// The gRPC service that is asked about; empty: the server as a whole.
+        /// The gRPC service to check. Empty means the whole server.
         service: String,
         /// Over TLS.
         tls: bool,
-        /// `:authority` to send; the endpoint's host where none.
+        /// `:authority` to send. Defaults to the endpoint's host.
         host: Option<String>,
     },
 }
 
-/// A prober at a place.
+/// A prober and its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Vantage {
     /// Unique name, `aws-1`.
     pub name: Name,
-    /// Where it stands.
+    /// The region in which it runs.
     pub region: RegionIx,
     /// UDP `ip:port` of its gossip.
     pub gossip: String,
@@ -446,54 +446,53 @@ pub struct Reference {
     pub name: Name,
     /// `host:port`; a TCP connection that opens counts as reached.
     pub address: String,
-    /// The network it stands in; two of a vantage's references must stand in different ones.
+    /// The network that hosts it. A vantage needs references in at least two different networks.
     pub network: Name,
 }
 
-/// Edges with the same locality and rights.
+/// Edges with the same locality and permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientGroup {
     /// Also the xDS node's `locality.region`.
     pub name: Name,
-    /// Where they stand.
+    /// The area in which the edges run.
     pub area: AreaIx,
-    /// The law that holds where they end TLS.
+    /// The jurisdiction in which they terminate TLS.
     pub jurisdiction: Jurisdiction,
 }
 
-/// A span in which nothing moves but for safety.
+/// A period in which only safety moves are allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FreezeWindow {
-    /// First moment.
+    /// Start, inclusive.
     pub from: Wall,
-    /// First moment after.
+    /// End, exclusive.
     pub until: Wall,
-    /// Why.
     pub reason: String,
 }
 
-/// Safety rules. They bind people too.
+/// Safety rules. They also apply to operator commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
-    /// Every class keeps at least so many serving regions, where so many are permitted.
+    /// Minimum number of serving regions per class, if that many are permitted.
     pub min_regions_on: u16,
-    /// The largest part of a class's demand that one voluntary step moves.
+    /// Maximum share of a class's demand that one voluntary step moves.
     pub share_cap: Bps,
     /// Time between two voluntary steps of one class.
     pub settle: Millis,
-    /// Time an economic move waits after any move of the class.
+    /// Dwell time: how long an economic move must wait after any move of the class.
     pub min_residency: Millis,
-    /// A vantage report older than this is stale: its vantage is not eligible.
+    /// Maximum age of a vantage report. A vantage with an older report is not eligible to vote.
     pub report_fresh: Millis,
-    /// Down verdicts within this span are judged together for doubt.
+    /// Down verdicts within this window are counted together for the mass-failure hold.
     pub doubt_window: Millis,
-    /// Unknown, or cut off, for longer than this raises an alarm.
+    /// An alarm is raised when a subject is unknown or cut off for longer than this.
     pub unknown_alarm: Millis,
-    /// An endpoint must be seen well for this long before it is Healthy again.
+    /// An endpoint must pass probes for this long before it is Healthy again.
     pub up_after: Millis,
-    /// Part by which a place must be cheaper before an economic move is worth it.
+    /// Minimum relative saving that justifies an economic move.
     pub economic_margin: Bps,
-    /// No voluntary or economic move inside.
+    /// Periods in which voluntary and economic moves are blocked.
     pub freeze: Vec<FreezeWindow>,
 }
 

@@ -1,13 +1,13 @@
-//! Names, validated where they enter, and dense indexes, valid for one fleet revision.
+//! Validated names, and dense indexes that are valid for one fleet revision.
 
 use std::fmt;
 
-/// Why a name was refused.
+/// An invalid name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameError {
-    /// The text that was refused.
+    /// The rejected text.
     pub text: String,
-    /// What a correct name looks like.
+    /// A description of the valid format.
     pub expected: &'static str,
 }
 
@@ -18,15 +18,15 @@ impl fmt::Display for NameError {
 }
 impl std::error::Error for NameError {}
 
-/// A name of one part: lower-case letters, digits, `-`, `_` and `.`, 1 to 63 characters, letter or digit first.
+/// A single-segment name: 1 to 63 lower-case letters, digits, `-`, `_` and `.`, starting with a letter or digit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(String);
 
 impl Name {
-    /// Checks and takes `text`.
+    /// Validates `text`.
     ///
     /// # Errors
-    /// When `text` is empty, longer than 63 characters or has another character.
+    /// When `text` is empty, is longer than 63 characters or contains an invalid character.
     pub fn new(text: &str) -> Result<Self, NameError> {
         let first = text.as_bytes().first().copied().unwrap_or(b'-');
         let good = text.len() <= 63
@@ -41,7 +41,6 @@ impl Name {
             })
         }
     }
-    /// The text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -62,10 +61,10 @@ pub struct RegionName {
     pub region: Name,
 }
 impl RegionName {
-    /// Splits and checks `provider/region`.
+    /// Parses and validates `provider/region`.
     ///
     /// # Errors
-    /// When there is not exactly one `/`, or a part is no [`Name`].
+    /// When there is not exactly one `/`, or either part is not a valid [`Name`].
     pub fn new(text: &str) -> Result<Self, NameError> {
         let bad =
             || NameError { text: text.to_owned(), expected: "a region (`provider/region`, as in `aws/us-east-1`)" };
@@ -83,7 +82,7 @@ impl fmt::Display for RegionName {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Jurisdiction([u8; 2]);
 impl Jurisdiction {
-    /// Checks and takes two upper-case letters.
+    /// Validates a two-letter country code.
     ///
     /// # Errors
     /// When `text` is not exactly two letters `A`-`Z`.
@@ -112,7 +111,7 @@ impl fmt::Display for Jurisdiction {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Revision(pub [u8; 32]);
 impl Revision {
-    /// The first eight bytes, big-endian: what gossip carries to name a revision.
+    /// The first eight bytes, big-endian. Gossip uses this to identify a revision.
     #[must_use]
     pub fn short(&self) -> u64 {
         let mut first = [0_u8; 8];
@@ -147,7 +146,8 @@ macro_rules! index {
             }
         }
         impl From<usize> for $name {
-            /// `config` bounds every list far below the index type; a longer list cannot be built.
+            /// Saturates, which cannot happen in practice: `config` limits every list to far below the index type's
+            /// range.
             fn from(i: usize) -> Self {
                 Self(<$repr>::try_from(i).unwrap_or(<$repr>::MAX))
             }

@@ -1,14 +1,14 @@
-//! What people want. An intent is an observation: the cycle decides whether and how it can be had.
+//! Operator intents. An intent is only an input: the planning cycle decides whether and how to satisfy it.
 
 use crate::ids::{ProviderIx, RegionIx, ServiceIx};
 use crate::time::{Millis, Wall};
 use crate::verdict::Accused;
 
-/// Who asked: the subject of the token.
+/// The identity that made a request: the subject of its token.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Subject(pub String);
 
-/// What a drain or restore is about.
+/// The target of a drain or restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
     /// Every region of a provider.
@@ -26,76 +26,70 @@ impl From<Scope> for Accused {
     }
 }
 
-/// A wish that a place carry nothing.
+/// A request to move all traffic away from a provider or region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Drain {
-    /// Unique, rising number.
+    /// Unique and increasing.
     pub id: u64,
-    /// Which place.
     pub scope: Scope,
-    /// Only this service, or all.
+    /// Limits the drain to one service. `None` means all.
     pub service: Option<ServiceIx>,
-    /// Ends by itself; none: until restored.
+    /// Expiry time. `None` means until restored.
     pub until: Option<Wall>,
-    /// How long open streams may go on once nothing new arrives.
+    /// How long open streams may continue after new requests stop.
     pub grace: Millis,
-    /// Why.
     pub reason: String,
-    /// Who.
+    /// The requester.
     pub by: Subject,
-    /// When.
+    /// Creation time.
     pub at: Wall,
 }
 
-/// A person's leave that a place fills again without waiting for minimum residency. The slow ramp still holds.
+/// An operator's permission to refill a location without waiting for the dwell time. The slow ramp still applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restore {
-    /// Which place.
     pub scope: Scope,
-    /// Only this service, or all.
+    /// Limits the restore to one service. `None` means all.
     pub service: Option<ServiceIx>,
-    /// When; the leave ends after [`Restore::LASTS`].
+    /// Creation time. The restore expires after [`Restore::LASTS`].
     pub at: Wall,
 }
 impl Restore {
-    /// How long the leave lasts.
+    /// How long a restore stays in effect.
     pub const LASTS: Millis = Millis(3_600_000);
 
-    /// When the leave ends.
+    /// The expiry time.
     #[must_use]
     pub fn ends(&self) -> Wall {
         self.at + Self::LASTS
     }
 }
 
-/// What a person says of a provider's own API, over whatever the probes see of it.
+/// An operator's override of the probed status of a provider's API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiWord {
-    /// Whose API.
     pub provider: ProviderIx,
-    /// It is in trouble; else it is well.
+    /// Marks the API as impaired if true, and as healthy if false.
     pub trouble: bool,
-    /// Why.
     pub reason: String,
-    /// Who.
+    /// The requester.
     pub by: Subject,
-    /// When it no longer counts.
+    /// Expiry time.
     pub until: Wall,
 }
 
-/// One half of the automation switch.
+/// The automation state for one kind of move.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Switch {
-    /// Acts by itself.
+    /// Moves are applied automatically.
     #[default]
     On,
-    /// Proposes and holds.
+    /// Moves are proposed but not applied.
     Paused {
-        /// Why.
         reason: String,
-        /// Who.
+        /// The requester.
         by: Subject,
-        /// Ends by itself; none: until resumed.
+        /// Expiry time. `None` means until resumed.
         until: Option<Wall>,
     },
 }
@@ -110,29 +104,26 @@ impl Switch {
     }
 }
 
-/// The switch for automation: safety and economic moves apart.
+/// Separate automation switches for safety and economic moves.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Automation {
     /// Moves away from outages.
     pub safety: Switch,
-    /// Moves for money, and failback.
+    /// Cost-driven moves and failback.
     pub economic: Switch,
 }
 
-/// All standing intents, in order of their ids. Expired ones are taken out by the controller, with an event.
+/// All active intents, sorted by id. The controller removes expired ones and emits an event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Intents {
-    /// Drains.
     pub drains: Vec<Drain>,
-    /// Restores of the last hour.
+    /// Restores from the last hour.
     pub restores: Vec<Restore>,
-    /// The switch.
     pub automation: Automation,
-    /// Ramps stand still (`ramp pause`).
+    /// Ramps are paused (`ramp pause`).
     pub ramps_paused: bool,
-    /// A running ramp of a class is to be abandoned where it stands (`ramp abort`): the class holds its weights until
-    /// this moment.
+    /// Set by `ramp abort`: running ramps stop where they are, and their classes keep their weights until this time.
     pub ramps_aborted_until: Option<Wall>,
-    /// Words on providers' APIs, one per provider at most, in provider order.
+    /// Provider API overrides, sorted by provider, at most one each.
     pub api_words: Vec<ApiWord>,
 }

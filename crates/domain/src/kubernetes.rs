@@ -9,11 +9,11 @@ use std::fmt;
 /// The Kubernetes part of a fleet. Empty for a fleet of listed endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Kubernetes {
-    /// By name.
+    /// Sorted by name.
     pub clusters: Vec<Cluster>,
-    /// By name.
+    /// Sorted by name.
     pub placements: Vec<Placement>,
-    /// By placement, then cluster.
+    /// Sorted by placement, then cluster.
     pub pools: Vec<PodPool>,
 }
 
@@ -24,13 +24,13 @@ pub struct Cluster {
     pub name: Name,
     /// Its region, which determines its country.
     pub region: RegionIx,
-    /// The most pods of all placements together.
+    /// Maximum number of pods across all placements.
     pub pods_max: u32,
-    /// Pods that it starts per second; above zero.
+    /// Pods that it can start per second. Must be positive.
     pub start_rate: u32,
     /// How proxies reach its pods.
     pub reach: Reach,
-    /// Pods may be requested beyond the present nodes.
+    /// Pods may be requested beyond the capacity of the current nodes.
     pub node_autoscaling: bool,
 }
 
@@ -57,9 +57,7 @@ pub struct ServicePort {
 /// Identifies a Deployment within a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeploymentName {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
 }
 impl fmt::Display for DeploymentName {
@@ -73,7 +71,7 @@ impl fmt::Display for DeploymentName {
 pub struct Placement {
     /// The name of its first class (`payroll/eu`), or a worker's own name.
     pub name: String,
-    /// The classes whose residency binds it, all of one service. Sorted, never empty.
+    /// The classes whose residency rules apply to it, all of one service. Sorted, never empty.
     pub classes: Vec<ClassIx>,
     /// The Deployment.
     pub deployment: DeploymentName,
@@ -81,9 +79,9 @@ pub struct Placement {
     pub role: WorkloadRole,
     /// The owner of the replica count.
     pub scaled_by: Scaler,
-    /// The least replicas in each permitted cluster.
+    /// Minimum replicas in each permitted cluster.
     pub min_replicas: u32,
-    /// The time within which the loss of a provider or region must be made up for.
+    /// Deadline for replacing the capacity of a lost provider or region.
     pub move_within: Option<Millis>,
     /// The time from the creation of a pod until it is ready. Used in estimates only.
     pub start_time: Millis,
@@ -93,7 +91,7 @@ pub struct Placement {
     pub scale_down_after: Millis,
 }
 
-/// What determines the size of a workload.
+/// Determines how a workload is sized.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WorkloadRole {
     /// Serves the requests of its classes.
@@ -222,9 +220,9 @@ impl Fleet {
 #[derive(Debug, Clone)]
 pub struct Backends {
     services: usize,
-    /// By placement.
+    /// Indexed by placement.
     service_of: Vec<ServiceIx>,
-    /// By class.
+    /// Indexed by class.
     of_class: Vec<usize>,
     /// Endpoints of the placements' backends, as (endpoint, backend), sorted.
     placed: Vec<(usize, usize)>,

@@ -1,7 +1,8 @@
-//! The words of Tidegate as plain data: ids, units, time, and what crosses the doors between rooms.
+//! Plain data types shared by all Tidegate crates: ids, units, time, observations, plans and reports.
 //!
-//! Owns no decision, no IO, no serialisation: adapters (`config`, `record`, `translate`, `api`) convert
-//! at their own border. Everything is ordered and integral, so that the same input gives the same bytes.
+//! This crate contains no decision logic, I/O or serialisation; the adapters (`config`, `record`, `translate`, `api`)
+//! do their own conversion. All collections are ordered and all numbers are integers, so the same input always encodes
+//! to the same bytes.
 
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 

@@ -1,96 +1,95 @@
-//! What feeds say of prices, carbon, demand and evictions, and what is believed of it.
+//! Feed readings of prices, carbon, demand and evictions, and the values accepted from them.
 
 use crate::economics::CarbonMethod;
 use crate::ids::{Name, RegionName};
 use crate::time::Wall;
 use crate::units::{MilliRps, PicoDollars};
 
-/// One figure of a region's machines.
+/// One value reported for a region's instances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
-    /// Of a machine-hour on demand.
+    /// On-demand price per instance-hour.
     OnDemand(PicoDollars),
-    /// Of a machine-hour as spot.
+    /// Spot price per instance-hour.
     Spot(PicoDollars),
-    /// Whether spot machines are to be had. Where nobody says, they are but during an eviction.
+    /// Whether spot capacity is available. Without a reading, it is assumed available except during an eviction.
     Available(bool),
     /// Milligrams of CO₂e per kWh.
     Carbon(u64, CarbonMethod),
 }
 
-/// What a reading says, by names.
+/// The content of a reading. It refers to objects by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fact {
-    /// Of a region.
+    /// A value for a region.
     Region(RegionName, Signal),
-    /// The machine of an endpoint is being taken away: it carries nothing while the reading is fresh.
+    /// An endpoint's instance is being evicted. The endpoint gets no traffic while the reading is fresh.
     Eviction {
         /// The endpoint's name, or a host, which means every endpoint on it.
         endpoint: String,
     },
-    /// Load that is asked for; the largest of declared, measured and read demand counts.
+    /// Expected load. The planner uses the largest of declared, measured and feed demand.
     Demand {
         /// `payroll/eu`.
         class: String,
         /// The client group.
         group: Name,
-        /// How much.
         load: MilliRps,
     },
 }
 
-/// One observation of a feed.
+/// One observation from a feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reading {
-    /// What.
     pub fact: Fact,
-    /// The moment of which it speaks. A later reading of the same moment revises it; one of an earlier moment is late.
+    /// The time that the reading describes. A later reading for the same time revises it; a reading for an earlier time
+    /// is late.
     pub at: Wall,
-    /// From when on it could be known here.
+    /// The earliest time at which the reading could have been known here.
     pub available_at: Wall,
-    /// From when on it is stale.
+    /// The time at which it becomes stale.
     pub fresh_until: Wall,
 }
 
 impl Reading {
-    /// The only way to an [`Arrived`]: nobody can decide by what is not known yet.
+    /// The only constructor of [`Arrived`], which prevents decisions from using data that is not available yet.
     ///
     /// # Errors
-    /// The reading itself, while `now` is before `available_at`.
+    /// Returns the reading itself while `now` is before `available_at`.
     pub fn arrive(self, now: Wall) -> Result<Arrived, Self> {
         if self.available_at <= now { Ok(Arrived(self)) } else { Err(self) }
     }
 }
 
-/// A reading whose time has come.
+/// A reading whose `available_at` has passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Arrived(Reading);
 impl Arrived {
-    /// What has arrived.
+    /// The underlying reading.
     #[must_use]
     pub fn reading(&self) -> &Reading {
         &self.0
     }
 }
 
-/// Why a reading is not believed. What was believed before stands until it is stale.
+/// The reason a reading was rejected. The previously accepted value stays in effect until it is stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Unbelieved {
     /// The fleet has no such pool, endpoint, class or group.
     Unknown,
-    /// No such figure can be true.
+    /// The value is implausible.
     Absurd,
-    /// Carbon that is counted in another way than the fleet's.
+    /// The carbon value uses a different accounting method from the fleet's.
     OtherMethod,
-    /// A newer one is here.
+    /// A newer reading has already been accepted.
     Late,
-    /// It speaks of a moment that has not come.
+    /// Its timestamp is in the future.
     Future,
 }
 impl Unbelieved {
-    /// Every one.
+    /// All variants.
     pub const ALL: [Self; 5] = [Self::Unknown, Self::Absurd, Self::OtherMethod, Self::Late, Self::Future];
-    /// For metrics and tables.
+    /// The label used in metrics and tables.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -103,7 +102,7 @@ impl Unbelieved {
     }
 }
 
-/// A figure that is believed.
+/// An accepted feed value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Figure<T> {
     /// In the unit of its [`Signal`].
@@ -114,7 +113,7 @@ pub struct Figure<T> {
     pub fresh_until: Wall,
 }
 
-/// The newest believed figures of one region; none: no feed has spoken.
+/// The latest accepted values for one region. A field is `None` until a feed reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Quote {
     /// [`Signal::OnDemand`].

@@ -1,4 +1,4 @@
-//! The answer of policy, as data: class × jurisdiction × kind of move. It can only narrow the permitted set.
+//! Precomputed policy answers, by class, jurisdiction and kind of move. Policy can only narrow the permitted set.
 
 use crate::ids::{ClassIx, Jurisdiction};
 use std::collections::BTreeMap;
@@ -10,13 +10,13 @@ pub enum MoveKind {
     Safety,
     /// Drain, gray failure, policy.
     Voluntary,
-    /// Money, carbon, failback.
+    /// Cost, carbon, failback.
     Economic,
 }
 impl MoveKind {
     /// Every kind, in order.
     pub const ALL: [Self; 3] = [Self::Safety, Self::Voluntary, Self::Economic];
-    /// The word used in policy input, logs and tables.
+    /// The label used in policy input, logs and tables.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -27,7 +27,7 @@ impl MoveKind {
     }
 }
 
-/// One answer of policy.
+/// One policy answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyAnswer {
     /// Whether the move is allowed.
@@ -36,12 +36,12 @@ pub struct PolicyAnswer {
     pub reason: String,
 }
 
-/// All answers for one fleet revision and one bundle. A key that is missing is a denial.
+/// All policy answers for one fleet revision and one bundle. A missing key is a denial.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Mask {
-    /// SHA-256 of the bundle that answered.
+    /// SHA-256 of the policy bundle.
     pub bundle: [u8; 32],
-    /// By class, jurisdiction of the receiver, kind of move.
+    /// Keyed by class, destination jurisdiction and kind of move.
     pub answers: BTreeMap<(ClassIx, Jurisdiction, MoveKind), PolicyAnswer>,
 }
 impl Mask {
@@ -50,7 +50,7 @@ impl Mask {
     pub fn allows(&self, class: ClassIx, place: Jurisdiction, kind: MoveKind) -> bool {
         self.answers.get(&(class, place, kind)).is_some_and(|a| a.allow)
     }
-    /// Why not, in policy's words.
+    /// The reason that policy gave for a denial.
     #[must_use]
     pub fn reason(&self, class: ClassIx, place: Jurisdiction, kind: MoveKind) -> &str {
         self.answers.get(&(class, place, kind)).map_or("policy gave no answer", |a| a.reason.as_str())

@@ -1,48 +1,48 @@
-//! What was seen, by whom, and when it arrived.
+//! Observations from probers and edges, with their source and arrival time.
 
 use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx, Revision, ServiceIx, VantageIx};
 use crate::time::{Millis, Mono, Wall};
 use crate::units::Bps;
 use std::fmt;
 
-/// One vantage's view of one target after its own streak rule (`Check::unhealthy_after`, `healthy_after`).
+/// One vantage's view of one target, after applying its thresholds (`Check::unhealthy_after`, `healthy_after`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum TargetState {
-    /// Not probed, or not yet enough probes. Counts as no vote.
+    /// Not probed, or not probed often enough yet. Does not count as a vote.
     #[default]
     Unseen,
-    /// Answers.
+    /// Responds normally.
     Ok,
-    /// Answers, but slower than three times its own baseline, or with an error now and then.
+    /// Responds, but more than three times slower than its baseline, or with intermittent errors.
     Slow,
-    /// Its health check is well and the user path is not (`Check::user_path`). To every rule the same as `Slow`.
+    /// The health check passes but the user path fails (`Check::user_path`). All rules treat this as `Slow`.
     UserPath,
-    /// Refuses, hangs, cannot be reached, or answers with an error.
+    /// Refuses connections, hangs, is unreachable, or returns errors.
     Failing,
 }
 
-/// How the probe ended by which a vantage last saw a target fail. For people: no rule asks for it.
+/// The cause of a target's last failed probe. For display only; no rule depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
-    /// Nobody listens there.
+    /// The connection was refused.
     Refused,
-    /// No connection for another reason: no way there, or it was reset.
+    /// The connection failed for another reason: no route, or a reset.
     Unreachable,
     /// No connection within the time-out.
     NoConnection,
-    /// A connection, and no whole answer within the time-out.
+    /// Connected, but no complete response within the time-out.
     NoAnswer,
-    /// No TLS session.
+    /// The TLS handshake failed.
     Tls,
-    /// An answer in another protocol, or the end of the connection instead of one.
+    /// The response used another protocol, or the connection closed without one.
     Protocol,
-    /// The health service of gRPC says that it does not serve.
+    /// The gRPC health service reported that it is not serving.
     NotServing,
-    /// An answer with this HTTP status.
+    /// A response with this HTTP status.
     Status(u16),
 }
 impl Cause {
-    /// The number on the wire and on record.
+    /// The code used on the wire and in records.
     #[must_use]
     pub fn code(self) -> u32 {
         match self {
@@ -56,7 +56,7 @@ impl Cause {
             Self::Status(status) => u32::from(status),
         }
     }
-    /// None: that of a later version, or none at all.
+    /// Returns `None` for an absent code or one from a newer version.
     #[must_use]
     pub fn of_code(code: u32) -> Option<Self> {
         match code {
@@ -91,48 +91,47 @@ impl fmt::Display for Cause {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct RttClass(pub u8);
 impl RttClass {
-    /// The middle of the class; none: not measured.
+    /// The midpoint of the class, or `None` if not measured.
     #[must_use]
     pub fn middle(self) -> Option<Millis> {
         (self.0 < 15).then(|| Millis((3 << self.0) / 4))
     }
 }
 
-/// What a vantage says of itself.
+/// A vantage's report of its own health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct VantageSelf {
     /// How many configured references it reaches.
     pub references_reached: u8,
-    /// In how many different networks these stand.
+    /// Number of distinct networks among those references.
     pub reference_networks: u8,
-    /// Its own loop ran late, or it was cut off just before: it doubts what it sees.
+    /// Its observations are unreliable, because its own loop ran late or it was recently cut off.
     pub self_doubt: bool,
 }
 
-/// The newest report of one vantage, as it stood when it arrived.
+/// The latest report of one vantage, as received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VantageReport {
-    /// Who.
     pub vantage: VantageIx,
-    /// The incarnation of the vantage's process (start time): a restarted vantage counts from 1 again.
+    /// The start time of the vantage's process. The sequence restarts at 1 in each incarnation.
     pub incarnation: u64,
-    /// Rises with every report of one incarnation.
+    /// Increases with every report of one incarnation.
     pub sequence: u64,
-    /// The fleet revision whose list gives the target indexes their meaning.
+    /// The fleet revision that the target indexes refer to.
     pub revision: Revision,
-    /// Stamped once, on arrival at this server, by its own clock.
+    /// Arrival time at this server, by the server's clock. Set only once.
     pub arrived: Mono,
-    /// Of itself.
+    /// The vantage's own health.
     pub own: VantageSelf,
-    /// Per target index: the endpoints, then the providers' APIs. Shorter than the fleet's lists: the rest is unseen.
+    /// Indexed by target: the endpoints, then the provider APIs. Targets beyond the end of the list are unseen.
     pub targets: Vec<TargetState>,
-    /// Per target index, as `targets`.
+    /// Indexed like `targets`.
     pub rtt: Vec<RttClass>,
-    /// Why targets are not well, by rising target index; those of which it is not known are left out.
+    /// Failure causes of unhealthy targets, sorted by target index. Unknown causes are omitted.
     pub causes: Vec<(u32, Cause)>,
 }
 impl VantageReport {
-    /// Why the target is not well to this vantage, where it said so.
+    /// The reported failure cause for `target`, if any.
     #[must_use]
     pub fn cause(&self, target: usize) -> Option<Cause> {
         let at = self.causes.binary_search_by_key(&target, |c| c.0 as usize).ok()?;
@@ -140,87 +139,86 @@ impl VantageReport {
     }
 }
 
-/// What the edges of one client group measured of one service in one region within [`Traffic::WINDOW`]: those alone that
-/// sent [`Traffic::SAMPLES_MIN`] requests there. Endpoints that have rows of their own ([`EndpointTraffic`]) are left out.
+/// Request statistics from the edges of one client group, for one service in one region, over [`Traffic::WINDOW`].
+/// Includes only edges that sent at least [`Traffic::SAMPLES_MIN`] requests there. Excludes endpoints that have their
+/// own rows ([`EndpointTraffic`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Traffic {
-    /// Of which service.
     pub service: ServiceIx,
-    /// Where.
+    /// The destination region.
     pub region: RegionIx,
-    /// Whose edges.
+    /// The client group of the edges.
     pub group: GroupIx,
-    /// How many edges.
+    /// Number of edges included.
     pub edges: u32,
-    /// Of these, edges that saw [`Traffic::ERRING`] fail, but less than [`Traffic::FAILING`].
+    /// Edges with an error rate of at least [`Traffic::ERRING`] but below [`Traffic::FAILING`].
     pub erring: u32,
-    /// Of these, edges that saw [`Traffic::FAILING`] fail.
+    /// Edges with an error rate of at least [`Traffic::FAILING`].
     pub failing: u32,
-    /// Of the edges, those whose newest report, not older than [`Traffic::FRESH`], has more answers than failures there.
+    /// Edges whose latest report is at most [`Traffic::FRESH`] old and shows more successes than failures.
     pub answered: u32,
-    /// Requests that they sent.
+    /// Requests sent.
     pub issued: u64,
-    /// Of these, requests that failed there.
+    /// Requests that failed.
     pub errors: u64,
-    /// Of the edges, those that saw less than [`Traffic::ERRING`] fail and waited for good answers longer than
-    /// [`Traffic::is_slow`] allows.
+    /// Edges with an error rate below [`Traffic::ERRING`] whose successful requests were slow by [`Traffic::is_slow`].
     pub slow: u32,
-    /// Good answers that these edges timed.
+    /// Successful requests timed by the slow edges.
     pub slow_requests: u64,
-    /// What these took, together.
+    /// Total duration of those requests.
     pub slow_took: Millis,
-    /// What as many usually take.
+    /// Baseline duration for the same number of requests.
     pub slow_usual: Millis,
 }
 impl Traffic {
-    /// What is counted together.
+    /// The aggregation window.
     pub const WINDOW: Millis = Millis(5_000);
-    /// An edge that sent less has nothing to say.
+    /// Minimum requests for an edge to be counted.
     pub const SAMPLES_MIN: u64 = 20;
-    /// What an edge got there is news for so long.
+    /// Maximum age at which an edge's report counts as current.
     pub const FRESH: Millis = Millis(1_500);
-    /// What an edge found lately speaks for it alone, without what went well before, once that has stood so long.
+    /// Once an edge has reported errors continuously for this long, its earlier successes are ignored.
     pub const RUN: Millis = Millis(2_000);
-    /// The part of the requests that must have failed in each of its reports for that.
+    /// Minimum error rate in each report of such a run.
     pub const RUN_ERRING: Bps = Bps::clamped(1_000);
-    /// The part of its requests at which a place errs.
+    /// Error rate at which a location counts as degraded.
     pub const ERRING: Bps = Bps::clamped(500);
-    /// The part of its requests at which a place fails.
+    /// Error rate at which a location counts as failing.
     pub const FAILING: Bps = Bps::clamped(5_000);
 
-    /// A place is slow from so many times its own usual time on,
+    /// A location is slow above this multiple of its baseline latency, subject to [`Self::SLOW_FLOOR`].
     pub const SLOW_TIMES: u64 = 3;
-    /// if that is so much more.
+    /// Minimum increase over the baseline latency that counts as slow.
     pub const SLOW_FLOOR: Millis = Millis(50);
 
-    /// Whether a mean time is slow against the usual one; both in microseconds.
+    /// Whether a mean latency is slow compared with the baseline. Both are in microseconds.
     #[must_use]
     pub fn is_slow(mean_us: u64, usual_us: u64) -> bool {
         mean_us > usual_us.saturating_mul(Self::SLOW_TIMES)
             && mean_us > usual_us.saturating_add(Self::SLOW_FLOOR.0.saturating_mul(1_000))
     }
 
-    /// Whether so many failures of one endpoint are far more than chance makes of what fails at its siblings: five times the
-    /// spread above the number that their part of failures lets expect, and so five at least beside siblings without any.
+    /// Whether an endpoint has significantly more errors than its siblings' error rate predicts: five standard
+    /// deviations above the expected count. If the siblings have no errors, this requires at least five.
     #[must_use]
     pub fn stands_out((issued, errors): (u64, u64), (sibling_issued, sibling_errors): (u64, u64)) -> bool {
-        // In thousandths, squared in millionths.
+        // Values are in thousandths, so their squares are in millionths.
         let expected = u128::from(sibling_errors) * 1_000 * u128::from(issued) / u128::from(sibling_issued.max(1));
         let over = (u128::from(errors) * 1_000).saturating_sub(expected);
         sibling_issued > 0 && over.saturating_mul(over) >= (expected + 1_000).saturating_mul(25_000)
     }
 
-    /// Whether so few failures of some edges are far fewer than chance makes of what fails for the others: four times the spread
-    /// below the number that the others' part of failures lets expect, and so none of sixteen expected ones at least.
+    /// Whether some edges have significantly fewer errors than the other edges' error rate predicts: four standard
+    /// deviations below the expected count. This requires at least sixteen expected errors.
     #[must_use]
     pub fn falls_short((issued, errors): (u64, u64), (others_issued, others_errors): (u64, u64)) -> bool {
-        // In thousandths, squared in millionths.
+        // Values are in thousandths, so their squares are in millionths.
         let expected = u128::from(others_errors) * 1_000 * u128::from(issued) / u128::from(others_issued.max(1));
         let under = expected.saturating_sub(u128::from(errors) * 1_000);
         under > 0 && under.saturating_mul(under) >= expected.saturating_mul(16_000)
     }
 
-    /// The part of the requests that failed.
+    /// The error rate.
     #[must_use]
     pub fn rate(issued: u64, errors: u64) -> Bps {
         let part = u128::from(errors) * 10_000 / u128::from(issued.max(1));
@@ -228,52 +226,53 @@ impl Traffic {
     }
 }
 
-/// What the same edges measured of one endpoint that is worse than most of its siblings.
+/// Request statistics for one endpoint that performs worse than most of its siblings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EndpointTraffic {
-    /// Which.
     pub endpoint: EndpointIx,
-    /// As of its place: the edges are those that sent the place enough and this endpoint anything.
+    /// Counts the edges that sent enough requests to the region and at least one to this endpoint.
     pub traffic: Traffic,
 }
 impl EndpointTraffic {
-    /// Endpoints of one service in one region that have rows, at the most; and never more than half of those that were sent
-    /// anything: then it is the place.
+    /// Maximum endpoint rows per service and region. Rows also never cover more than half of the endpoints that
+    /// received traffic; beyond that, the problem is attributed to the region.
     pub const OF_PLACE_MAX: usize = 16;
-    /// Endpoints that have rows, at the most, each one per client group: a view stays small, however many endpoints there are.
+    /// Maximum endpoint rows in total, counting each client group separately. Keeps the view small however many
+    /// endpoints exist.
     pub const ALL_MAX: usize = 256;
 }
 
-/// A vantage that was a member of this server's gossip and is lost to it.
+/// A vantage that dropped out of this server's gossip membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LostMember {
-    /// Which.
     pub vantage: VantageIx,
-    /// Since when, by the server's monotonic clock.
+    /// When it was lost, by the server's monotonic clock.
     pub since: Mono,
 }
 
-/// Everything that one cycle may know, already stamped.
+/// All observations available to one planning cycle, already timestamped.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct View {
-    /// The newest report per configured vantage, by vantage index; none if it never reported under a known revision.
+    /// The latest report of each configured vantage, by vantage index. `None` if it never reported under a known
+    /// revision.
     pub reports: Vec<Option<VantageReport>>,
     /// Demand measured at the edges, where it exceeds the declared one.
     pub measured_demand: Vec<(ClassIx, GroupIx, crate::units::MilliRps)>,
-    /// What edges measured of the places they send to, by service, region and group, without the endpoints below.
+    /// Edge request statistics by service, region and group, excluding the endpoints in `endpoints`.
     pub traffic: Vec<Traffic>,
-    /// What edges measured of single endpoints that fail or are slow beside siblings that are not, by endpoint and group.
+    /// Edge request statistics for endpoints that fail or are slow while their siblings are healthy, by endpoint and
+    /// group.
     pub endpoints: Vec<EndpointTraffic>,
-    /// Vantages that were members of this server's gossip and are lost to it, by index.
+    /// Vantages that dropped out of this server's gossip membership, sorted by index.
     pub lost_members: Vec<LostMember>,
-    /// Receivers that the operator's or the data plane's word calls unfit for more load.
+    /// Regions that an operator or the data plane has marked as unfit for more load.
     pub held_receivers: Vec<RegionIx>,
-    /// What the last weighing said, and who is evicted.
+    /// The result of the last cost evaluation, including evicted endpoints.
     pub weighed: crate::weighed::Weighed,
     /// The reports of cluster agents.
     pub pods: crate::pods::PodView,
-    /// What people want.
+    /// Operator intents.
     pub intents: crate::intent::Intents,
-    /// The clock of windows and expiry.
+    /// Wall-clock time, used for freeze windows and expiry.
     pub wall: Wall,
 }

@@ -1,4 +1,4 @@
-//! Why nobody is promoted, in types and in sentences, and what would change it.
+//! The reasons a promotion is blocked, with their messages and remedies.
 
 use crate::database::{MemberId, Members};
 use crate::ids::Jurisdiction;
@@ -7,79 +7,80 @@ use crate::units::MilliRps;
 use crate::verdict::Health;
 use std::fmt;
 
-/// One thing that speaks against one candidate.
+/// One reason to reject a promotion candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Refusal {
-    /// It stands where this data may not be. Nothing lifts it but another permitted set.
+    /// The candidate is in a jurisdiction where this data is not permitted. Only changing the permitted set clears
+    /// this.
     Forbidden(Jurisdiction),
-    /// It is down, or nobody knows.
+    /// It is down, or its health is unknown.
     Unwell(Health),
-    /// The primary never counted it, so it may confirm nothing to it and hold nothing of it.
+    /// The primary never acknowledged it, so it may have made no promises to the primary and may have none of its data.
     Unacknowledged,
-    /// Its agent has not answered since the fence was proven.
+    /// Its agent has not responded since the fence was proven.
     Silent,
     /// Its agent has promised the old primary to wait, or has just started.
     Promised,
-    /// Its PostgreSQL does not run as a standby, or cannot say how far it has received.
+    /// Its PostgreSQL is not running as a standby, or cannot report its received WAL position.
     NoPosition,
     /// It is a copy of another database.
     OtherSystem {
         /// Its system identifier.
         has: u64,
-        /// The primary's.
+        /// The primary's system identifier.
         wants: u64,
     },
-    /// Its log left the primary's.
+    /// Its WAL diverged from the primary's.
     OtherTimeline {
         /// Its timeline.
         has: u32,
-        /// The primary's.
+        /// The primary's timeline.
         wants: u32,
     },
-    /// The primary never told the store how far it was.
+    /// The primary never recorded its WAL position in the store.
     NothingRecorded,
-    /// The primary lived on for long after it last told the store how far it was.
+    /// The primary stayed alive too long after it last recorded its WAL position.
     RecordedTooEarly {
-        /// Between the recorded position and the last sign of life.
+        /// Time between the recorded position and when the primary was last seen alive.
         age: Millis,
-        /// The most that is accepted.
+        /// The maximum accepted age.
         limit: Millis,
     },
-    /// It holds no heartbeat of the primary.
+    /// It has no heartbeat row from the primary.
     LagUnknown,
-    /// It lacks too much.
+    /// Its replication lag is too high.
     Lagging {
-        /// The age of its newest heartbeat at the primary's last sign of life.
+        /// Age of its latest heartbeat when the primary was last seen alive.
         lag: Millis,
-        /// The most that is accepted.
+        /// The maximum accepted lag.
         limit: Millis,
-        /// How much of the recorded log it lacks.
+        /// Bytes of recorded WAL that it is missing.
         bytes: u64,
     },
-    /// A standby that counts for acknowledged writes is further.
+    /// A synchronous standby is ahead of it.
     Behind {
-        /// Which one.
+        /// The standby that is ahead.
         of: MemberId,
-        /// By how many bytes of log; 0 when it is a timeline ahead.
+        /// The gap in WAL bytes. 0 if that standby is on a later timeline.
         bytes: u64,
     },
-    /// Nobody knows what it can carry, or what it would have to.
+    /// Its capacity or the required load is unknown.
     CapacityUnknown,
     /// It cannot carry the load.
     TooSmall {
-        /// What it can carry.
+        /// Its capacity.
         has: MilliRps,
-        /// What it would have to.
+        /// The required capacity.
         needs: MilliRps,
     },
 }
 impl Refusal {
-    /// Whether a person who accepts a loss can lift it. Never where the data may be, nor what belongs to the fence.
+    /// Whether an operator can override this by accepting data loss. Residency and fencing can never be overridden.
     #[must_use]
     pub fn is_about_loss(&self) -> bool {
         match self {
             Self::RecordedTooEarly { .. } | Self::LagUnknown | Self::Lagging { .. } | Self::Behind { .. } => true,
-            // without a record nobody knows either which database it is a copy of
+            // Without a recorded sample, the system identifier cannot be checked either.
             Self::NothingRecorded
             | Self::Forbidden(_)
             | Self::Unwell(_)
@@ -94,20 +95,20 @@ impl Refusal {
         }
     }
 
-    /// The fact that would lift it.
+    /// Describes the condition that would clear this rejection.
     #[must_use]
     pub fn lifted_by(&self) -> String {
         match self {
-            Self::Forbidden(place) => format!("leave for this data to be in {place}"),
-            Self::Unwell(_) => "the probers see it serve".to_owned(),
-            Self::Unacknowledged => "it follows a primary that serves".to_owned(),
+            Self::Forbidden(place) => format!("this data is permitted in {place}"),
+            Self::Unwell(_) => "the probers report it healthy".to_owned(),
+            Self::Unacknowledged => "it replicates from a serving primary".to_owned(),
             Self::Silent => "its agent answers".to_owned(),
-            Self::Promised => "its promise runs out, which takes seconds".to_owned(),
+            Self::Promised => "its promise to the old primary expires, which takes a few seconds".to_owned(),
             Self::NoPosition => "its PostgreSQL runs as a standby".to_owned(),
-            Self::OtherSystem { .. } | Self::OtherTimeline { .. } => "it is built anew from the old primary".to_owned(),
-            Self::NothingRecorded => "the old primary comes back and records how far it is".to_owned(),
+            Self::OtherSystem { .. } | Self::OtherTimeline { .. } => "it is rebuilt from the old primary".to_owned(),
+            Self::NothingRecorded => "the old primary comes back and records its WAL position".to_owned(),
             Self::RecordedTooEarly { .. } | Self::LagUnknown | Self::Lagging { .. } | Self::Behind { .. } => {
-                "it catches up, the old primary comes back, or a person accepts the loss".to_owned()
+                "it catches up, the old primary comes back, or an operator accepts the loss".to_owned()
             }
             Self::CapacityUnknown => "its capacity and the load are known".to_owned(),
             Self::TooSmall { needs, .. } => format!("it can carry {needs}"),
@@ -115,69 +116,70 @@ impl Refusal {
     }
 }
 impl fmt::Display for Refusal {
-    /// What speaks against it, as a sentence without its subject and full stop.
+    /// Formats the reason as a sentence without a subject or full stop.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Forbidden(place) => write!(f, "stands in {place}, where this data may not be"),
-            Self::Unwell(Health::Unknown) => f.write_str("is not known to serve"),
+            Self::Forbidden(place) => write!(f, "is in {place}, where this data is not permitted"),
+            Self::Unwell(Health::Unknown) => f.write_str("has unknown health"),
             Self::Unwell(health) => write!(f, "is {}", health.word()),
-            Self::Unacknowledged => f.write_str("is not counted by the primary"),
+            Self::Unacknowledged => f.write_str("has not been acknowledged by the primary"),
             Self::Silent => f.write_str("has an agent that has not answered since the fence was proven"),
             Self::Promised => f.write_str("has promised the old primary to wait, or has just started"),
-            Self::NoPosition => f.write_str("cannot say how far it has received"),
+            Self::NoPosition => f.write_str("cannot report its WAL position"),
             Self::OtherSystem { has, wants } => {
                 write!(f, "is a copy of another database: system identifier {has}, not {wants}")
             }
-            Self::OtherTimeline { has, wants } => write!(f, "follows timeline {has}, and the primary wrote {wants}"),
-            Self::NothingRecorded => f.write_str("cannot be judged: the primary never recorded how far it was"),
+            Self::OtherTimeline { has, wants } => write!(f, "is on timeline {has}, but the primary was on timeline {wants}"),
+            Self::NothingRecorded => f.write_str("cannot be evaluated: the primary never recorded its WAL position"),
             Self::RecordedTooEarly { age, limit } => write!(
                 f,
-                "cannot be judged: the primary lived for {age} after it last recorded how far it was (limit {limit})"
+                "cannot be evaluated: the primary ran for {age} after it last recorded its WAL position (limit {limit})"
             ),
-            Self::LagUnknown => f.write_str("holds no heartbeat of the primary, so its lag is unknown"),
+            Self::LagUnknown => f.write_str("has no heartbeat from the primary, so its lag is unknown"),
             Self::Lagging { lag, limit, bytes } => {
-                write!(f, "lacks the last {lag} (limit {limit}), {bytes} bytes of the recorded log")
+                write!(f, "is missing the last {lag} (limit {limit}), {bytes} bytes of the recorded WAL")
             }
             Self::Behind { of, bytes: 0 } => write!(f, "is a timeline behind {of}, which may hold acknowledged writes"),
             Self::Behind { of, bytes } => write!(f, "is {bytes} bytes behind {of}, which may hold acknowledged writes"),
-            Self::CapacityUnknown => f.write_str("cannot be judged: its capacity or the load is unknown"),
-            Self::TooSmall { has, needs } => write!(f, "can carry {has}, and {needs} are needed"),
+            Self::CapacityUnknown => f.write_str("cannot be evaluated: its capacity or the load is unknown"),
+            Self::TooSmall { has, needs } => write!(f, "can carry {has}, but {needs} are needed"),
         }
     }
 }
 
-/// Why a database is blocked.
+/// The reason a database failover is blocked.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Obstacle {
-    /// The store was restored, and these members have not said which epochs they saw.
+    /// The store was restored, and these members have not reported which epochs they saw.
     Unheard(Members),
-    /// There is no gate, and so many proxies have not confirmed that they cut the old primary's clients.
+    /// There is no gate, and this many proxies have not confirmed closing the old primary's sessions.
     Uncut(u32),
-    /// Replication is synchronous, and too few of the standbys that may hold acknowledged writes have said how far they are.
+    /// Replication is synchronous, and too few of the standbys that may have acknowledged writes have reported their
+    /// position.
     TooFewRead {
-        /// How many have.
+        /// Number of standbys that have reported.
         read: u32,
-        /// How many must.
+        /// Number required.
         needed: u32,
-        /// Who has not.
+        /// The standbys that have not reported.
         silent: Members,
     },
-    /// Something speaks against every candidate: all of it, per candidate.
+    /// Every candidate was rejected. Lists all reasons for each.
     NoCandidate(Vec<(MemberId, Vec<Refusal>)>),
 }
 impl Obstacle {
-    /// The smallest set of facts that would lift it, each as a sentence without full stop.
+    /// The smallest set of conditions that would unblock the failover, each as a sentence without a full stop.
     #[must_use]
     pub fn lifted_by(&self) -> Vec<String> {
         match self {
             Self::Unheard(silent) => silent
                 .iter()
-                .map(|m| format!("the agent of {m} answers, or a person vouches that {m} is destroyed"))
+                .map(|m| format!("the agent of {m} answers, or an operator attests that {m} is destroyed"))
                 .collect(),
-            Self::Uncut(proxies) => vec![format!("{proxies} more proxies confirm the cut, or the old primary's stop")],
+            Self::Uncut(proxies) => vec![format!("{proxies} more proxies confirm the cut, or the old primary is confirmed stopped")],
             Self::TooFewRead { read, needed, silent } => {
                 let more = needed.saturating_sub(*read);
-                vec![format!("{more} more of {silent} say how far they are, or a person accepts the loss")]
+                vec![format!("{more} more of {silent} report their WAL position, or an operator accepts the loss")]
             }
             Self::NoCandidate(all) => {
                 let nearest = all.iter().min_by_key(|(_, refusals)| refusals.len());
@@ -192,14 +194,14 @@ impl Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unheard(silent) => write!(f, "the store was restored, and {silent} have not said what they saw"),
+            Self::Unheard(silent) => write!(f, "the store was restored, and {silent} have not reported which epochs they saw"),
             Self::Uncut(proxies) => {
                 write!(f, "{proxies} proxies have not confirmed that they cut the old primary's clients")
             }
             Self::TooFewRead { read, needed, .. } => {
                 write!(
                     f,
-                    "{read} standbys have said how far they are, and acknowledged writes are sure to be on one of {needed}"
+                    "{read} standbys have reported their WAL position, but {needed} are needed to find every acknowledged write"
                 )
             }
             Self::NoCandidate(all) if all.is_empty() => f.write_str("there is no other member"),

@@ -1,4 +1,4 @@
-//! Weights: what every client group is told about every class.
+//! The routing plan: the weights of every class for every client group.
 
 use crate::ids::{ClassIx, EndpointIx, GroupIx, PoolIx, RegionIx, Revision};
 use crate::pods::Replicas;
@@ -13,42 +13,39 @@ pub struct Weight {
     pub share: Bps,
 }
 
-/// Whether and how a class is answered at a client group.
+/// Whether and how a class is served at a client group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Serving {
     /// Routed by weights; the shed share is answered 503 with Retry-After.
     Routed {
-        /// Part of the requests refused at the edge.
+        /// Share of requests refused at the edge.
         shed: Bps,
     },
     /// The group's own jurisdiction is outside the permitted set: 451.
     WrongJurisdiction,
-    /// No permitted place at all: 503.
+    /// No permitted region exists: 503.
     NoPlace,
 }
 
 /// One split: one class's weights for one client group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassSplit {
-    /// Which class.
     pub class: ClassIx,
-    /// Told to whom.
     pub group: GroupIx,
-    /// How.
     pub serving: Serving,
-    /// By region index, each above zero, summing to exactly 10,000; empty unless `Routed`.
+    /// Sorted by region. Each is above zero and they sum to exactly 10,000. Empty unless `Routed`.
     pub weights: Vec<Weight>,
-    /// Permitted, undrained places besides, by rings: where the data plane may spill on its own when everything in
-    /// `weights` has failed. The kernel's authorised order.
+    /// Other permitted, undrained regions, grouped by ring. The data plane may fail over to them on its own, in this
+    /// order, when everything in `weights` has failed.
     pub spill: Vec<Vec<RegionIx>>,
 }
 impl ClassSplit {
-    /// The regions to which requests are sent: none if all of them are shed.
+    /// The regions that receive requests. Empty if all requests are shed.
     pub fn receivers(&self) -> impl Iterator<Item = RegionIx> {
         let routed = self.serving != Serving::Routed { shed: Bps::FULL };
         self.weights.iter().filter(move |_| routed).map(|w| w.region)
     }
-    /// The share of `region`, zero where it has none.
+    /// The share of `region`, or zero if it has none.
     #[must_use]
     #[inline]
     pub fn share(&self, region: RegionIx) -> Bps {
@@ -59,17 +56,17 @@ impl ClassSplit {
 /// All splits, ordered by class, then group; one per pair.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// The fleet's revision whose indexes these are.
+    /// The fleet revision that the indexes refer to.
     pub fleet: Revision,
-    /// Splits.
     pub splits: Vec<ClassSplit>,
-    /// Endpoints that are Down beside living siblings of the same service and region: left out of their locality.
+    /// Endpoints excluded from their locality because they are Down while siblings of the same service and region are
+    /// up.
     pub endpoints_out: Vec<EndpointIx>,
-    /// Wanted replicas, by pool. A pool without an entry is left alone.
+    /// Desired replicas, sorted by pool. A pool without an entry is left alone.
     pub replicas: Vec<Replicas>,
 }
 impl Plan {
-    /// The replicas wanted in `pool`; none if it is left alone.
+    /// The desired replicas of `pool`, or `None` if it is left alone.
     #[must_use]
     pub fn replicas_of(&self, pool: PoolIx) -> Option<u32> {
         self.replicas.binary_search_by_key(&pool, |r| r.pool).ok().map(|at| self.replicas[at].count)
@@ -78,7 +75,7 @@ impl Plan {
     #[must_use]
     #[inline]
     pub fn split(&self, class: ClassIx, group: GroupIx) -> Option<&ClassSplit> {
-        // A whole plan has every pair, so its place is known; one that was carried to another fleet may have gaps.
+        // A complete plan has every pair, so the index can be computed. A plan remapped to another fleet may have gaps.
         let at = class.at() * (self.splits.last()?.group.at() + 1) + group.at();
         if let Some(split) = self.splits.get(at).filter(|s| (s.class, s.group) == (class, group)) {
             return Some(split);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub struct PoolAddresses {
     /// Sorted.
     pub all: Vec<SocketAddr>,
-    /// Those that are probed.
+    /// The addresses that are probed.
     pub sample: Vec<SocketAddr>,
     /// The ready pods behind them.
     pub ready: u32,
@@ -26,9 +26,9 @@ pub type Discovered = BTreeMap<PoolKey, Arc<PoolAddresses>>;
 /// The observations that sizing needs. Empty for a fleet without clusters.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PodView {
-    /// By cluster index.
+    /// Indexed by cluster.
     pub clusters: Vec<ClusterObservation>,
-    /// By pool index.
+    /// Indexed by pool.
     pub pools: Vec<PoolObservation>,
     /// Every connected proxy has acknowledged the current plan.
     pub plan_acknowledged: bool,
@@ -36,9 +36,9 @@ pub struct PodView {
     pub measured_groups: Vec<GroupIx>,
     /// Client groups that had proxies within the last hour, and are not measured now. Sorted.
     pub silent_groups: Vec<GroupIx>,
-    /// Regions to which a proxy, at its last report, sent requests of a class. Sorted.
+    /// Regions to which a proxy was sending requests of a class at its last report. Sorted.
     pub receiving: Vec<(ClassIx, RegionIx)>,
-    /// Regions at which a proxy, at its last report, had unfinished requests of a class. Sorted.
+    /// Regions in which a proxy had unfinished requests of a class at its last report. Sorted.
     pub in_flight: Vec<(ClassIx, RegionIx)>,
     /// The hourly cost of an instance, carbon included, in the regions whose prices are fresh. Sorted.
     pub prices: Vec<(RegionIx, PicoDollars)>,
@@ -49,7 +49,7 @@ pub struct PodView {
 pub struct ClusterObservation {
     /// The time since its API last answered its agent, or since this server started.
     pub age: Millis,
-    /// The agent's explanation why the API does not answer. Empty if it does, or if the agent itself is unreachable.
+    /// The agent's error from the Kubernetes API. Empty if the API responds, or if the agent itself is unreachable.
     pub api_error: String,
 }
 
@@ -57,7 +57,7 @@ impl ClusterObservation {
     /// A cluster's counts are current for this long after its API last answered.
     pub const FRESH: Millis = Millis(5_000);
 
-    /// Whether its API has answered lately.
+    /// Whether its API has responded recently.
     #[must_use]
     pub fn is_current(&self) -> bool {
         self.age < Self::FRESH && self.api_error.is_empty()
@@ -75,19 +75,19 @@ pub struct PoolObservation {
     pub ready: u32,
     /// Pods on nodes, terminating ones included.
     pub running: u32,
-    /// An address is known at which the pods, or their gateway, are or were reached.
+    /// A current or past address of the pods or their gateway is known.
     pub has_address: bool,
-    /// Further pods that fit on the present nodes; none if unknown.
+    /// Additional pods that fit on the current nodes, if known.
     pub node_headroom: Option<u32>,
     /// The limit set by quotas and autoscalers.
     pub replicas_max: Option<u32>,
-    /// Ready pods that disruption budgets allow to stop; none without a budget.
+    /// Ready pods that disruption budgets allow to be stopped. `None` without a budget.
     pub disruptions_allowed: Option<u32>,
     /// The floor of the autoscaler that owns the replica count.
     pub autoscaler_min: Option<u32>,
     /// The pods mount volume claims.
     pub has_volume_claims: bool,
-    /// The agent's findings, the most serious first.
+    /// Problems reported by the agent, most serious first.
     pub problems: Vec<PoolProblem>,
 }
 impl PoolObservation {
@@ -103,10 +103,9 @@ impl PoolObservation {
     }
 }
 
-/// Something wrong with a pool.
+/// A problem with a pool.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PoolProblem {
-    /// The kind.
     pub kind: ProblemKind,
     /// Names the object and the fix.
     pub message: String,
@@ -180,26 +179,26 @@ impl ProblemKind {
 /// The replicas that a plan wants in one pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replicas {
-    /// The pool.
     pub pool: PoolIx,
     /// The Deployment's replicas, or its autoscaler's floor.
     pub count: u32,
 }
 
-/// The planner's memory of one pool. It is not persisted: after a restart every wait begins again.
+/// The planner's state for one pool. It is not persisted, so every wait starts over after a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PoolState {
-    /// It has no traffic, and no ready pod that probers have agreed on. Its endpoint counts in no verdict.
+    /// The pool has no traffic and no ready pod confirmed by probers. Its endpoint is excluded from verdicts.
     pub idle: bool,
-    /// When the wanted replicas last changed, or when the pool was first reported.
+    /// When the desired replicas last changed, or when the pool was first reported.
     pub changed: Option<Mono>,
-    /// Since when it has had more replicas than it needs.
+    /// When it began to have more replicas than it needs.
     pub surplus_since: Option<Mono>,
-    /// While pods are missing: when the number of ready ones last rose, and that number.
+    /// While pods are missing: when the ready count last rose, and that count.
     pub progress: Option<(Mono, u32)>,
-    /// After an abandoned scale-up: when it may be tried again, and the replicas that were wanted.
+    /// After an abandoned scale-up: when it may be retried, and the replicas that were desired.
     pub stalled: Option<(Mono, u32)>,
-    /// Of the wanted replicas, the most that have been ready. They may be serving, whatever Kubernetes reports now.
+    /// The highest number of the desired replicas that have been ready. They may be serving regardless of what
+    /// Kubernetes reports now.
     pub established: u32,
 }
 
@@ -212,11 +211,11 @@ pub struct PoolReport {
     pub incoming: u32,
     /// Further pods needed as standby.
     pub standby: u32,
-    /// What the pool is doing or waiting for.
+    /// The pool's current activity or wait reason.
     pub status: PoolStatus,
 }
 
-/// What a pool is doing or waiting for.
+/// A pool's current activity or wait reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PoolStatus {
     /// It has the pods that it needs.
@@ -296,12 +295,11 @@ impl PoolStatus {
 /// The pods that one pool must start after a loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PodStart {
-    /// The pool.
     pub pool: PoolIx,
     /// Its ready pods before the loss.
     pub ready: u32,
     /// The pods that must start.
     pub pods: u32,
-    /// From the loss until the last of them has traffic, by the declared start rate and start time.
+    /// Time from the loss until the last pod receives traffic, based on the declared start rate and start time.
     pub takes: Millis,
 }

@@ -1,5 +1,5 @@
-//! Every plan explains itself: for every class, group and region why, and why not. One `Reason` feeds the log,
-//! `explain` and the API.
+//! The explanation of a plan: why each region does or does not receive each class from each client group. The log,
+//! `explain` and the API all use the same `Reason`.
 
 use crate::ids::{ClassIx, ClusterIx, GroupIx, Jurisdiction, PoolIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
 use crate::mask::MoveKind;
@@ -9,184 +9,173 @@ use crate::units::{Bps, MilliRps};
 use crate::verdict::{Accused, Health, Slowness};
 use crate::weighed::Ruling;
 
-/// Why a place carries what it carries, or a move waits.
+/// The reason for a region's share of traffic, or for a delayed move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// Carries load: nearest and cheapest with room.
+    /// Receives load as the nearest and cheapest region with headroom.
     Chosen,
     /// Outside the class's permitted set.
     NotPermitted {
-        /// The place's law.
+        /// The region's jurisdiction.
         jurisdiction: Jurisdiction,
     },
-    /// Policy said no.
+    /// Policy denied the move.
     DeniedByPolicy {
-        /// For what kind of move.
         kind: MoveKind,
-        /// Policy's words.
+        /// The reason that policy gave.
         reason: String,
     },
-    /// A verdict stands against it.
+    /// A verdict marks it as not healthy.
     Unfit {
-        /// Whose verdict: the place or its provider.
+        /// The subject of the verdict: the region or its provider.
         accused: Accused,
-        /// Which.
         health: Health,
     },
-    /// What failed there came along with the traffic that left: it may as well carry again.
+    /// The failures followed the traffic when it moved away, so the original region may receive traffic again.
     Followed {
-        /// The place that was left.
+        /// The region that the traffic left.
         from: RegionIx,
-        /// Where the problem came along to.
+        /// The region where the failures reappeared.
         to: RegionIx,
     },
-    /// Alive, but not reached from where these clients are.
+    /// The region is up, but unreachable from near these clients.
     NotReached {
         /// Probers near these clients that see it failing.
         failing: u16,
-        /// Of so many.
+        /// Total probers near these clients.
         near: u16,
-        /// Probers elsewhere that see it well.
+        /// Probers elsewhere that see it healthy.
         well: u16,
-        /// Of so many.
+        /// Total probers elsewhere.
         elsewhere: u16,
     },
-    /// The edges' own requests err or fail there.
+    /// Edges see errors on real requests to the region.
     Erring {
-        /// Edges that find it so.
+        /// Edges that see errors.
         against: u32,
-        /// Of so many that sent enough there.
+        /// Total edges that sent it enough requests.
         edges: u32,
-        /// The part of their requests that failed.
+        /// The error rate of their requests.
         rate: Bps,
     },
-    /// The edges' own requests are slow there.
+    /// Edges see high latency on real requests to the region.
     Slow {
-        /// Edges that find it so.
+        /// Edges that see high latency.
         against: u32,
-        /// Of so many that sent enough there.
+        /// Total edges that sent it enough requests.
         edges: u32,
-        /// How slow.
         slowness: Slowness,
     },
-    /// Probers see the health path answer there, and the user path fail or be slow.
+    /// The health check passes, but the user path fails or is slow.
     UserPath {
-        /// So many.
+        /// Probers that report this.
         against: u16,
-        /// Of so many that may vote.
+        /// Total eligible probers.
         eligible: u16,
     },
-    /// Healthy again for less than the slow way up asks.
+    /// The region has recovered, but has not been healthy for long enough yet.
     ComingUp {
-        /// What is left.
+        /// Time remaining.
         left: Millis,
     },
-    /// Drained by a person.
+    /// Drained by an operator.
     Drained {
         /// The drain's id.
         id: u64,
     },
     /// The service has no endpoint there.
     NoEndpoint,
-    /// Up to its safe utilisation.
+    /// Filled to its safe utilisation.
     Full {
-        /// What it may carry.
+        /// The maximum load it may carry.
         limit: MilliRps,
     },
-    /// Nearer rings had room.
+    /// Nearer rings had enough headroom.
     FartherRing {
-        /// Its ring, 0 nearest.
+        /// Its ring; 0 is the nearest.
         ring: u16,
     },
-    /// Cheaper places of the same ring had room.
+    /// Cheaper regions in the same ring had enough headroom.
     Dearer,
-    /// Its provider carries the largest share it may.
+    /// Its provider already carries the maximum share.
     ProviderShare {
-        /// That share.
         max: Bps,
     },
     /// A voluntary step moves at most this much at a time.
     ShareCap {
-        /// The cap.
         cap: Bps,
-        /// Until the next step.
+        /// Time until the next step.
         left: Millis,
     },
-    /// An economic move waits for minimum residency.
+    /// An economic move is waiting for the dwell time to pass.
     MinResidency {
-        /// What is left.
+        /// Time remaining.
         left: Millis,
     },
     /// A freeze window is open.
     Frozen {
-        /// Its reason.
         reason: String,
     },
-    /// The provider's own API is in trouble: what would have to change there stands still, but for safety.
+    /// The provider's API is impaired, so only safety moves may change anything there.
     ApiTrouble {
-        /// Whose.
         provider: ProviderIx,
     },
-    /// The switch for automation is off for this kind of move.
+    /// Automation is paused for this kind of move.
     AutomationPaused {
-        /// Which kind.
         kind: MoveKind,
     },
-    /// Someone paused or aborted the ramp.
+    /// An operator paused or aborted the ramp.
     RampHeld,
-    /// Cheaper, but not by the margin that a move asks.
+    /// Cheaper, but by less than the required margin.
     NotWorthIt {
-        /// The margin.
         margin: Bps,
     },
-    /// What the full cost says: that the move pays, or by how much it does not.
+    /// The cost decision: either the move pays off, or by how much it falls short.
     Weighed(Box<Ruling>),
-    /// Machines there are under a notice of eviction.
+    /// Instances in the region have an eviction notice.
     Evicted {
-        /// So many endpoints of the service.
+        /// Affected endpoints of the service.
         endpoints: u32,
-        /// Of so many.
+        /// Total endpoints of the service in the region.
         of: u32,
     },
-    /// The senses are doubted: too much went Down at once on too little agreement.
+    /// A mass-failure hold is active: too much went Down at once, with too little agreement among probers.
     Doubted,
-    /// Everything permitted is down: the last weights from before stay (fail open inside residency).
+    /// Every permitted region is down, so the earlier weights stay (fail open within residency).
     AllDownHeld,
-    /// The economic tier waits for a safety move or ramp to end.
+    /// Economic moves wait for a safety move or ramp to end.
     SafetyFirst,
-    /// A drain or a return begins when what moves where it goes has settled.
+    /// A drain or failback waits until other moves into its destination have settled.
     Unsettled {
-        /// At most so long.
+        /// Maximum time remaining.
         left: Millis,
     },
     /// The region's ready pods can take no more load.
     ReadyPods {
-        /// The region.
         region: RegionIx,
         /// Its ready pods.
         ready: u32,
     },
     /// The state of the region's pods is unknown, or they are pinned: only safety moves go there.
     PodsHeld,
-    /// A safety rule would break.
+    /// The move would violate a safety rule.
     Assertion {
-        /// In words.
+        /// A description of the rule.
         rule: String,
     },
 }
 
-/// What became of one region for one class and group.
+/// The outcome for one region, for one class and group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegionReport {
-    /// The region.
     pub region: RegionIx,
-    /// Whether it carries.
+    /// Whether it receives traffic.
     pub disposition: Disposition,
-    /// Why, the deciding reason first.
+    /// The deciding reason comes first.
     pub reasons: Reasons,
 }
 
-/// A list of reasons that needs no allocation for one: a large report has a million such lists.
+/// A list of reasons that stores a single element without allocating. A large report has a million such lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reasons(Kept);
 
@@ -220,108 +209,91 @@ impl std::ops::Deref for Reasons {
 /// Whether a region carries a class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disposition {
-    /// With this share.
+    /// Carries this share.
     Carries(Bps),
-    /// Could, by permission, but does not now.
+    /// Permitted, but currently unused.
     Idle,
-    /// Cannot.
+    /// Cannot carry the class.
     Excluded,
 }
 
 /// All regions of one split.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitReport {
-    /// Class.
     pub class: ClassIx,
-    /// Group.
     pub group: GroupIx,
     /// One per region that has endpoints of the service, in index order.
     pub regions: Vec<RegionReport>,
-    /// What the split itself waits for, if its target is not reached.
+    /// Reasons the split has not reached its target yet.
     pub waits: Vec<Reason>,
 }
 
-/// One change of a split.
+/// One change to a split.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    /// Class.
     pub class: ClassIx,
-    /// Group.
     pub group: GroupIx,
-    /// Why it moves.
     pub kind: MoveKind,
-    /// Part of the class's demand at this group that changes place.
+    /// The share of the class's demand at this group that moves.
     pub share: Bps,
-    /// In a sentence's core: the reason of the region that loses most.
+    /// The reason reported for the region that loses the most.
     pub cause: Reason,
 }
 
-/// Something that a person must know.
+/// A condition that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Alarm {
-    /// Every permitted place of the class is Down or Unknown.
+    /// Every permitted region of the class is Down or Unknown.
     AllDown {
-        /// Which class.
         class: ClassIx,
     },
-    /// The class has no place it may be served from.
+    /// There is no region from which the class may be served.
     NoPlace {
-        /// Which class.
         class: ClassIx,
     },
-    /// More than half of a service's capacity would go on doubtful evidence.
+    /// Mass-failure hold: more than half of a service's capacity would be removed on weak evidence.
     Doubt {
-        /// Which service.
         service: ServiceIx,
     },
-    /// The survivors cannot hold everything.
+    /// The remaining regions cannot carry all the load.
     Shedding {
-        /// Which class.
         class: ClassIx,
-        /// At which group.
         group: GroupIx,
-        /// How much of its demand.
+        /// The share of demand that is shed.
         shed: Bps,
     },
-    /// Unknown for longer than the rules allow.
+    /// A region has been Unknown for longer than `Rules::unknown_alarm`.
     LongUnknown {
-        /// Which region.
         region: RegionIx,
     },
-    /// A prober has been cut off for longer than the rules allow a place to be Unknown.
+    /// A prober has been cut off for longer than `Rules::unknown_alarm`.
     CutOff {
-        /// Which.
         vantage: VantageIx,
     },
-    /// A provider's own API has been in trouble for longer than the rules allow a place to be Unknown.
+    /// A provider's API has been impaired for longer than `Rules::unknown_alarm`.
     ApiTrouble {
-        /// Whose.
         provider: ProviderIx,
     },
-    /// The gossip has been cut for longer than the rules allow a place to be Unknown.
+    /// Gossip has been partitioned for longer than `Rules::unknown_alarm`.
     Partition,
-    /// What failed at a place of the service came along when its traffic left: it goes no further.
+    /// A service's failures followed its traffic to another region, so the traffic is not moved again.
     Followed {
-        /// Which service.
         service: ServiceIx,
     },
     /// A cluster's agent or API has been unreachable for too long.
     ClusterUnreachable {
-        /// The cluster.
         cluster: ClusterIx,
         /// The agent's explanation. Empty if the agent itself is unreachable.
         api_error: String,
     },
-    /// Something is wrong with a workload in a cluster.
+    /// A workload has a problem in a cluster.
     Workload {
-        /// The pool.
         pool: PoolIx,
-        /// The problem.
         problem: PoolProblem,
     },
-    /// The plan's linter found a fault: the plan before it stays.
+    /// The plan linter found a violation, so the previous plan stays active.
     PlanRefused {
-        /// The linter's words.
+        /// The linter's message.
         fault: String,
     },
 }
@@ -329,12 +301,12 @@ pub enum Alarm {
 /// The explanation of one cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
-    /// Per split, ordered as the plan.
+    /// One per split, in plan order.
     pub splits: Vec<SplitReport>,
-    /// What changed against the plan before.
+    /// Changes from the previous plan.
     pub moves: Vec<Move>,
     /// Sorted, no duplicates.
     pub alarms: Vec<Alarm>,
-    /// By pool index.
+    /// Indexed by pool.
     pub pools: Vec<PoolReport>,
 }

@@ -1,21 +1,21 @@
-//! How far a configuration is that was sent: one edge tries it, then all have it, or it went back.
+//! The stages of a configuration rollout: a canary on one edge, then either full rollout or rollback.
 
 /// A stage of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RolloutStage {
-    /// One edge was sent it, and has not answered.
+    /// The configuration was sent to the canary edge, which has not acknowledged it yet.
     Trying,
-    /// That edge has taken it; its requests are watched.
+    /// The canary edge has accepted it, and its requests are being monitored.
     Watched,
-    /// It is the configuration of all, or was until the next one came.
+    /// It was rolled out to all edges. A later configuration may have replaced it.
     Taken,
-    /// It was taken back: no other edge has seen it.
+    /// It was rolled back before any other edge received it.
     Back,
 }
 impl RolloutStage {
-    /// In the order in which they come.
+    /// All stages, in order.
     pub const ALL: [Self; 4] = [Self::Trying, Self::Watched, Self::Taken, Self::Back];
-    /// For people and for the API.
+    /// The name shown to operators and in the API.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -25,7 +25,7 @@ impl RolloutStage {
             Self::Back => "rolled back",
         }
     }
-    /// Whether one edge has it and the others do not.
+    /// Whether only the canary edge has the configuration.
     #[must_use]
     pub fn is_trial(self) -> bool {
         matches!(self, Self::Trying | Self::Watched)

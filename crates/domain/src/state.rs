@@ -1,4 +1,4 @@
-//! What survives from one cycle to the next, and the whole input and output of a cycle: the unit of replay.
+//! The planner's state between cycles, and the complete input and output of a cycle, which is the unit of replay.
 
 use crate::fleet::Fleet;
 use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx};
@@ -15,42 +15,37 @@ use crate::verdict::{
 };
 use std::sync::Arc;
 
-/// Memory of one endpoint's verdict.
+/// The stored verdict of one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EndpointHealth {
-    /// The verdict that stands.
+    /// The current verdict.
     pub health: Health,
-    /// Since when.
+    /// When the verdict last changed.
     pub since: Mono,
-    /// Since when a quorum has seen it well without a break, while it is not yet Healthy.
+    /// While not yet Healthy: when a quorum began to see it healthy without interruption.
     pub well_since: Option<Mono>,
 }
 
-/// Where a class's voluntary or economic move stands at one group.
+/// The progress of a class's voluntary or economic move at one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ramp {
-    /// Class.
     pub class: ClassIx,
-    /// Group.
     pub group: GroupIx,
-    /// Why.
     pub kind: MoveKind,
-    /// Since when.
     pub started: Mono,
     /// When the last step was taken; the next waits for `Rules::settle` after it.
     pub stepped: Mono,
-    /// What it does now.
     pub phase: RampPhase,
-    /// What sizes its steps, where the class is weighed.
+    /// The controller that sizes the steps of a cost-managed class.
     pub pid: Pid,
 }
 
-/// Memory of the controller that paces a ramp, in basis points of the split's demand.
+/// State of the PID controller that paces a ramp, in basis points of the split's demand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Pid {
     /// The receivers' headroom at the last step.
     pub error: u32,
-    /// Its sum over the steps that the share cap did not cut.
+    /// Sum of `error` over the steps that the share cap did not limit.
     pub integral: u32,
 }
 
@@ -59,105 +54,104 @@ pub struct Pid {
 pub enum RampPhase {
     /// Waits for the settle time, then steps.
     Settling,
-    /// A person holds it.
+    /// Paused by an operator.
     Held,
 }
 
-/// A share that a split lost to a safety move or a drain and has not got back: failback owes it no further gain.
+/// A share that a split lost to a safety move or drain and has not regained. Failback restores it without requiring a
+/// cost saving.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Displaced {
-    /// Class.
     pub class: ClassIx,
-    /// Group.
     pub group: GroupIx,
-    /// Where the share was.
+    /// The region that had the share.
     pub region: RegionIx,
-    /// What it was, of the split's demand.
+    /// The lost share of the split's demand.
     pub share: Bps,
 }
 
-/// The plan as it stood before the first Down of a doubt window: what all-down falls back to.
+/// The plan from before the first Down verdict of a mass-failure window. It is the fallback when every region is down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WeightSnapshot {
     /// When it was taken.
     pub at: Mono,
-    /// The plan.
     pub plan: Plan,
 }
 
-/// The kernel's whole memory.
+/// All state that the planner carries between cycles.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct State {
-    /// By endpoint index.
+    /// Indexed by endpoint.
     pub endpoints: Vec<EndpointHealth>,
-    /// By region index: verdict and since when.
+    /// Indexed by region: the verdict and when it last changed.
     pub regions: Vec<(Health, Mono)>,
-    /// By provider index: verdict and since when.
+    /// Indexed by provider: the verdict and when it last changed.
     pub providers: Vec<(Health, Mono)>,
-    /// Endpoints that went Down within the doubt window, and when.
+    /// Endpoints that went Down within the mass-failure window, and when.
     pub recent_downs: Vec<(EndpointIx, Mono)>,
-    /// The plan that stands; none before the first.
+    /// The active plan. `None` before the first cycle.
     pub plan: Option<Plan>,
-    /// The plans from before the Downs of the window, the oldest first; the first is from before the first of them.
+    /// The plans from before each Down in the window, oldest first. The first one predates all of them.
     pub before_downs: Vec<WeightSnapshot>,
     /// Running ramps, by class and group.
     pub ramps: Vec<Ramp>,
-    /// Last move per class index, of any kind; none: never moved.
+    /// Indexed by class: the time of the last move of any kind, if any.
     pub moved: Vec<Option<Mono>>,
-    /// Last move per class index that was not economic: what has to settle before others move.
+    /// Indexed by class: the time of the last non-economic move, which must settle before other classes move.
     pub forced: Vec<Option<Mono>>,
-    /// Regions that were Down or drained and have not been filled again by a ramp since.
+    /// Regions that were Down or drained and have not been refilled by a ramp since.
     pub returning: Vec<RegionIx>,
-    /// What safety moves and drains took from splits that have not reached their goal since; sorted, one per place.
+    /// Shares that safety moves and drains took from splits that have not reached their goal since. Sorted, one per
+    /// split and region.
     pub displaced: Vec<Displaced>,
-    /// Probers whose votes do not count because they are cut off themselves, by vantage index.
+    /// Probers whose votes are ignored because they are cut off, sorted by vantage.
     pub cut_off: Vec<CutOff>,
-    /// Regions that are not reached from one side, by side and region.
+    /// Regions that are unreachable from one side, sorted by side and region.
     pub paths: Vec<PathFailure>,
-    /// Services in regions that the edges' own requests find erring or failing, by service and region.
+    /// Services that fail passive health checks in a region, sorted by service and region.
     pub blamed: Vec<Blame>,
-    /// Single endpoints that they find so beside siblings that are well, by endpoint.
+    /// Individual endpoints that fail passive health checks while their siblings are healthy, sorted by endpoint.
     pub outliers: Vec<Outlier>,
-    /// Providers whose own API is in trouble, by provider index.
+    /// Providers whose API is impaired, sorted by provider.
     pub apis: Vec<ApiTrouble>,
-    /// The gossip is cut.
+    /// The current gossip partition, if any.
     pub partition: Option<Partition>,
-    /// Path failures that await the word of those elsewhere, by side and region.
+    /// Path failures awaiting confirmation from probers elsewhere, sorted by side and region.
     pub suspected_paths: Vec<SuspectedPath>,
-    /// Regions that took what left a blamed place, by service, place left and region.
+    /// Regions that took over traffic from a region failing passive health checks, sorted by service, source and
+    /// destination.
     pub received: Vec<Received>,
-    /// Services whose problem came along when their traffic left a place, by service and place left.
+    /// Services whose failures followed their traffic to another region, sorted by service and source.
     pub followed: Vec<Followed>,
-    /// Providers outside which too few of a large fleet are or were just heard, by provider index.
+    /// In a large fleet: providers for which too few outside vantages are, or recently were, reporting. Sorted by
+    /// provider.
     pub unheard: Vec<Unheard>,
-    /// By pool index.
+    /// Indexed by pool.
     pub pools: Vec<PoolState>,
 }
 
-/// Everything that `kernel::cycle` reads. Encoded, it is what a replay starts from.
+/// Everything that `kernel::cycle` reads. A replay starts from its encoded form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CycleInput {
-    /// Configuration. Shared: a cycle per report must not copy it.
+    /// The configuration. Shared, because a cycle runs per report and must not copy it.
     pub fleet: Arc<Fleet>,
-    /// Policy's answers. Shared, as the fleet.
+    /// The policy answers. Shared for the same reason.
     pub mask: Arc<Mask>,
-    /// Memory.
+    /// State from the previous cycle.
     pub state: State,
-    /// Observations.
     pub view: View,
-    /// Now.
     pub now: Mono,
 }
 
-/// Everything that `kernel::cycle` says.
+/// Everything that `kernel::cycle` returns.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CycleOutput {
-    /// Memory for the next cycle; holds the plan.
+    /// State for the next cycle, including the plan.
     pub state: State,
     /// Verdicts: providers, regions, endpoints, each in index order.
     pub verdicts: Vec<Verdict>,
-    /// Explanation.
     pub report: Report,
-    /// Earliest moment at which a cycle on the same view could say something else; none: only news can.
+    /// The earliest time at which a cycle on the same observations could give a different result. `None` if only new
+    /// input can.
     pub wake: Option<Mono>,
 }

@@ -1,4 +1,4 @@
-//! Two clocks, never mixed.
+//! Durations, monotonic time and wall-clock time. The two clocks are never mixed.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -21,8 +21,8 @@ impl fmt::Display for Millis {
     }
 }
 
-/// Nanoseconds of a clock that never steps back. For deadlines within one process: never compared between
-/// processes; in a record it is only input to a replay.
+/// Monotonic time in nanoseconds, for deadlines within one process. It is never compared between processes; in a record
+/// it is only input to a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Mono(pub u64);
 impl Mono {
@@ -39,7 +39,7 @@ impl Add<Millis> for Mono {
     }
 }
 
-/// Milliseconds since 1970-01-01T00:00:00Z. For windows, expiry and records; no deadline depends on it.
+/// Milliseconds since 1970-01-01T00:00:00Z. Used for windows, expiry and records, never for deadlines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Wall(pub i64);
 impl Add<Millis> for Wall {

@@ -1,4 +1,4 @@
-//! Units: basis points, load, money. Integers only.
+//! Integer units for shares, load and cost.
 
 use crate::time::Millis;
 use std::fmt;
@@ -19,24 +19,24 @@ impl fmt::Display for BpsError {
 impl std::error::Error for BpsError {}
 
 impl Bps {
-    /// Nothing.
+    /// 0%.
     pub const ZERO: Self = Self(0);
-    /// All: 10,000.
+    /// 100%, or 10,000 basis points.
     pub const FULL: Self = Self(10_000);
 
-    /// Takes 0 to 10,000.
+    /// Accepts 0 to 10,000.
     ///
     /// # Errors
     /// When `value` is above 10,000.
     pub fn new(value: u16) -> Result<Self, BpsError> {
         if value <= 10_000 { Ok(Self(value)) } else { Err(BpsError(u64::from(value))) }
     }
-    /// Takes `value`, at most 10,000.
+    /// Clamps `value` to 10,000.
     #[must_use]
     pub const fn clamped(value: u64) -> Self {
         if value < 10_000 { Self(value as u16) } else { Self(10_000) }
     }
-    /// The number.
+    /// The number of basis points.
     #[must_use]
     pub fn get(self) -> u16 {
         self.0
@@ -53,7 +53,7 @@ impl Bps {
     }
 }
 impl fmt::Display for Bps {
-    /// As per cent with up to two decimals: `34 %`, `12.5 %`.
+    /// Formats as a percentage with up to two decimals: `34 %`, `12.5 %`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (whole, part) = (self.0 / 100, self.0 % 100);
         match part {
@@ -98,17 +98,17 @@ impl fmt::Display for MilliRps {
     }
 }
 
-/// Money in pico-dollars (10⁻¹² $).
+/// An amount in pico-dollars (10⁻¹² $).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct PicoDollars(pub i128);
 
 impl PicoDollars {
-    /// Nothing.
+    /// Zero dollars.
     pub const ZERO: Self = Self(0);
     /// One dollar.
     pub const DOLLAR: Self = Self(1_000_000_000_000);
 
-    /// This × `of` ÷ `whole`, rounded towards zero; nothing where `whole` is zero. Saturates.
+    /// Computes `self` × `of` ÷ `whole`, rounded towards zero. Saturates, and returns zero if `whole` is zero.
     #[must_use]
     #[inline]
     pub fn part(self, of: u64, whole: u64) -> Self {
@@ -118,13 +118,13 @@ impl PicoDollars {
             _ => Self(self.0.saturating_mul(i128::from(of)) / i128::from(whole)),
         }
     }
-    /// This share of it.
+    /// The given share of this amount.
     #[must_use]
     #[inline]
     pub fn share(self, share: Bps) -> Self {
         self.part(u64::from(share.0), 10_000)
     }
-    /// What so much an hour comes to in `span`.
+    /// Treats `self` as an hourly rate and returns the total over `span`.
     #[must_use]
     #[inline]
     pub fn over(self, span: Millis) -> Self {
@@ -157,7 +157,8 @@ impl std::iter::Sum for PicoDollars {
     }
 }
 impl fmt::Display for PicoDollars {
-    /// To the cent, and below a dollar to the hundredth of one where that says more: `$184.32`, `$0.50`, `-$0.0421`.
+    /// Rounds to cents, or to hundredths of a cent below one dollar if that adds precision: `$184.32`, `$0.50`,
+    /// `-$0.0421`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fine = (self.0.unsigned_abs() + 50_000_000) / 100_000_000;
         let sign = if self.0 < 0 && fine > 0 { "-" } else { "" };
@@ -182,7 +183,7 @@ mod tests {
             prop_assert_eq!(total, expected);
         }
         #[test]
-        fn nothing_gets_nothing(amounts in prop::collection::vec(0_u64..100, 1..40)) {
+        fn zero_amount_gets_zero_share(amounts in prop::collection::vec(0_u64..100, 1..40)) {
             for (a, s) in amounts.iter().zip(apportion(&amounts)) {
                 prop_assert!(*a > 0 || s == Bps::ZERO);
             }

@@ -1,4 +1,4 @@
-//! What the electorate found, with its evidence.
+//! Health verdicts and other findings, with their evidence.
 
 use crate::fleet::Fleet;
 use crate::ids::{EndpointIx, GroupIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
@@ -8,18 +8,18 @@ use crate::units::Bps;
 /// Health of an endpoint, region or provider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Health {
-    /// A quorum sees it well.
+    /// A quorum sees it healthy.
     Healthy,
     /// A quorum sees it slow or partly failing.
     Degraded,
     /// A quorum sees it failing.
     Down,
-    /// No quorum either way. Holds the weights.
+    /// No quorum either way. Weights stay unchanged.
     #[default]
     Unknown,
 }
 impl Health {
-    /// `down`.
+    /// The lower-case name, such as `down`.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -31,7 +31,7 @@ impl Health {
     }
 }
 
-/// What a verdict is about.
+/// The subject of a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Accused {
     /// One endpoint.
@@ -42,7 +42,7 @@ pub enum Accused {
     Provider(ProviderIx),
 }
 impl Accused {
-    /// `region`.
+    /// `provider`, `region` or `endpoint`.
     #[must_use]
     pub fn kind(self) -> &'static str {
         match self {
@@ -53,289 +53,275 @@ impl Accused {
     }
 }
 
-/// How one member of the electorate counted.
+/// How one voter was counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VoteKind {
-    /// Sees it well.
+    /// Sees it healthy.
     Up,
     /// Sees it slow.
     Slow,
-    /// Sees its health path answer, and the user path fail or be slow: counts as `Slow`.
+    /// Sees the health check pass but the user path fail or be slow. Counts as `Slow`.
     UserPath,
     /// Sees it failing.
     Down,
     /// Has not probed it enough.
     Unseen,
-    /// Not eligible: no report, or none that is fresh.
+    /// Not eligible: it has no fresh report.
     Stale,
-    /// Not eligible: reaches too few references, or calls failing what the others see well ([`CutOff`]).
+    /// Not eligible: it reaches too few references, or reports failures that the others do not see ([`CutOff`]).
     CutOff,
-    /// Not eligible: doubts itself.
+    /// Not eligible: it reports its own observations as unreliable.
     SelfDoubt,
-    /// Not eligible: speaks of another fleet revision.
+    /// Not eligible: its report is for another fleet revision.
     OtherRevision,
 }
 
 impl VoteKind {
-    /// Whether it calls the place gray.
+    /// Whether this is a vote for gray failure.
     #[must_use]
     pub fn is_gray(self) -> bool {
         matches!(self, Self::Slow | Self::UserPath)
     }
 }
 
-/// One member's vote, for the explanation.
+/// One voter's vote, kept for the explanation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vote {
-    /// Who.
     pub vantage: VantageIx,
-    /// What.
     pub kind: VoteKind,
-    /// Age of the report at the time of the verdict; none where there was no report.
+    /// Age of the report at the time of the verdict, if there was a report.
     pub age: Option<Millis>,
 }
 
-/// How it is known that a prober is cut off.
+/// The evidence that a prober is cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CutOffCause {
     /// It reaches too few references.
     References {
-        /// So many.
+        /// Number of references reached.
         reached: u8,
     },
-    /// It calls failing nearly everything that it probes, of several providers, and the others see that well.
+    /// It reports nearly all of its targets as failing, across several providers, while other probers see them healthy.
     Contradicted {
-        /// Targets that it calls failing and the others see well.
+        /// Targets that it reports as failing and others see healthy.
         failing: u32,
         /// Targets outside its own region that it has probed.
         targets: u32,
-        /// Providers of those in `failing`.
+        /// Number of providers among the `failing` targets.
         providers: u16,
-        /// So many others at least see each of these well.
+        /// Minimum number of other probers that see each of those targets healthy.
         others: u16,
     },
 }
 
-/// A prober whose votes do not count though its report is fresh: it is cut off itself.
+/// A prober whose report is fresh but whose votes are ignored, because it is cut off itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CutOff {
-    /// Which.
     pub vantage: VantageIx,
-    /// Since when, by the server's monotonic clock.
+    /// Start time, by the server's monotonic clock.
     pub since: Mono,
-    /// Why it is held to be so, as seen last.
+    /// The latest evidence.
     pub cause: CutOffCause,
-    /// Since when nothing speaks against it any more, while it is not yet over.
+    /// During recovery: when the evidence against it ended.
     pub well_since: Option<Mono>,
 }
 
-/// From which side a region is looked at.
+/// The side from which a region is probed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PathFrom {
-    /// By the probers near the clients of a group: weights for these follow.
+    /// The probers near a client group. That group's weights follow the finding.
     Group(GroupIx),
-    /// By the probers in a provider: told, but no weight follows.
+    /// The probers in one provider. The finding is reported but does not affect weights.
     Provider(ProviderIx),
 }
 
-/// A region that is seen failing from one side and well from elsewhere: no verdict for all.
+/// A region that is failing from one side and healthy from elsewhere, so there is no global verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PathFailure {
-    /// The side.
     pub from: PathFrom,
-    /// The region.
     pub to: RegionIx,
-    /// Since when, by the server's monotonic clock.
+    /// Start time, by the server's monotonic clock.
     pub since: Mono,
-    /// Since when that side has seen it well again without a break.
+    /// When that side began to see it healthy again without interruption.
     pub well_since: Option<Mono>,
-    /// Probers of that side that see it failing.
+    /// Probers on that side that see it failing.
     pub failing: u16,
-    /// Eligible probers of that side.
+    /// Eligible probers on that side.
     pub near: u16,
-    /// Probers elsewhere that see it well.
+    /// Probers elsewhere that see it healthy.
     pub well: u16,
     /// Eligible probers elsewhere.
     pub elsewhere: u16,
 }
 
-/// A side that sees a region failing which those elsewhere were seen to see well: a path failure, once they have said so again.
+/// A region that one side sees failing while the last reports from elsewhere show it healthy. It becomes a path failure
+/// once newer reports from elsewhere confirm that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SuspectedPath {
-    /// The side.
     pub from: PathFrom,
-    /// The region.
     pub to: RegionIx,
-    /// Since when without a break, by the server's monotonic clock.
+    /// Start of the uninterrupted suspicion, by the server's monotonic clock.
     pub since: Mono,
 }
 
-/// Fewer than half of a large fleet's vantages outside a provider are, or were just, heard: what a quorum of a few finds there
-/// is no verdict yet.
+/// In a large fleet, fewer than half of the vantages outside a provider are, or recently were, reporting. A quorum
+/// among those few is not yet a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Unheard {
-    /// The provider.
     pub provider: ProviderIx,
-    /// Accusations count by what is said from then on, by the server's monotonic clock; none: too few are heard still.
+    /// Failure votes count from this time on, by the server's monotonic clock. `None` while too few vantages are
+    /// reporting.
     pub until: Option<Mono>,
 }
 
-/// How slow a place is, to the edges' own requests.
+/// The latency that edges measure for a slow region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slowness {
-    /// Mean time to a good answer.
+    /// Mean latency of successful requests.
     pub took: Millis,
-    /// What is usual there.
+    /// The region's baseline latency.
     pub usual: Millis,
 }
 
-/// A service in one region that the edges' own requests find slow, erring or failing, whatever the probers see.
+/// A passive health check failure: edges see a service in one region as slow, degraded or failing on real requests,
+/// regardless of what probers see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Blame {
-    /// The service.
     pub service: ServiceIx,
-    /// Where.
     pub region: RegionIx,
-    /// Degraded or Down; Healthy: it is over, and remembered for the next time.
+    /// Degraded or Down. Healthy means that it has ended and is kept only to detect a relapse.
     pub health: Health,
-    /// Since when, by the server's monotonic clock.
+    /// Start time, by the server's monotonic clock.
     pub since: Mono,
-    /// When the edges last found it so.
+    /// When edges last observed the failure.
     pub seen: Mono,
-    /// How often it came back soon after it was over.
+    /// How many times it recurred soon after ending.
     pub relapses: u8,
-    /// Edges that said so last.
+    /// Edges that reported it most recently.
     pub against: u32,
-    /// Of so many that sent enough there.
+    /// Total edges that sent enough requests.
     pub edges: u32,
-    /// The part of their requests that failed.
+    /// The error rate of their requests.
     pub rate: Bps,
-    /// It is blamed for being slow, not for what fails.
+    /// Set if the failure is due to latency rather than errors.
     pub slowness: Option<Slowness>,
 }
 
-/// One endpoint that the edges' own requests find slow, erring or failing beside siblings that are well. It is left out alone.
+/// An endpoint that fails passive health checks while its siblings are healthy. Only this endpoint is ejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Outlier {
-    /// Which.
     pub endpoint: EndpointIx,
-    /// As of a place; service and region are the endpoint's.
+    /// The failure details. The service and region are the endpoint's.
     pub blame: Blame,
 }
 impl Outlier {
-    /// It is left out now; else it is over, and remembered for the next time.
+    /// Whether the endpoint is currently ejected. If not, the entry is kept only to detect a relapse.
     #[must_use]
     pub fn stands(&self) -> bool {
         matches!(self.blame.health, Health::Degraded | Health::Down)
     }
 }
 
-/// A region that a service's traffic went to when it left a place that the edges blame.
+/// A region that took over a service's traffic from a region failing passive health checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Received {
-    /// The service.
     pub service: ServiceIx,
-    /// The place that was left.
+    /// The region that the traffic left.
     pub from: RegionIx,
-    /// Where its traffic went.
+    /// The region that received it.
     pub to: RegionIx,
-    /// When it got some first, by the server's monotonic clock.
+    /// When it first received traffic, by the server's monotonic clock.
     pub since: Mono,
-    /// When it got some last.
+    /// When it last received more.
     pub at: Mono,
-    /// The part of the requests that failed there when the first came; zero where the edges had measured nothing.
+    /// Its error rate when the first traffic arrived. Zero if edges had no measurements.
     pub usual: Bps,
 }
 
-/// What failed at a place came along with the traffic that left it: the fault is the requests', or the load's.
+/// A failure that followed the traffic to another region, which means that the requests or the load cause it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Followed {
-    /// The service.
     pub service: ServiceIx,
-    /// The place that was left.
+    /// The region that the traffic left.
     pub from: RegionIx,
-    /// Where it is seen most.
+    /// The region where the failure is most visible.
     pub to: RegionIx,
-    /// Since when, by the server's monotonic clock.
+    /// Start time, by the server's monotonic clock.
     pub since: Mono,
-    /// Nobody of the service is blamed anew until then.
+    /// No new passive health check failure is recorded for the service until this time.
     pub until: Mono,
-    /// The part of the requests that failed at the place that was left.
+    /// The error rate in the original region.
     pub origin: Bps,
-    /// The part that failed where they went.
+    /// The error rate in the new region.
     pub rate: Bps,
-    /// What came along is slowness, not failures.
+    /// The problem that followed is latency rather than errors.
     pub slow: bool,
 }
 
-/// How it is known that a provider's own API is in trouble.
+/// The evidence that a provider's API is impaired.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ApiCause {
     /// A quorum of the probers outside the provider sees it failing.
     Probed {
-        /// Since when they have seen it well again without a break.
+        /// When they began to see it healthy again without interruption.
         well_since: Option<Mono>,
         /// Probers that see it failing.
         failing: u16,
         /// Eligible probers.
         eligible: u16,
-        /// Probers outside the provider that ask it.
+        /// Probers outside the provider that probe it.
         electorate: u16,
     },
-    /// A person said so ([`crate::ApiWord`]).
+    /// An operator declared it impaired ([`crate::ApiWord`]).
     Told {
-        /// Who.
+        /// The operator.
         by: String,
-        /// Why.
         reason: String,
     },
 }
 
-/// The gossip of this server is cut: probers are lost to it whose places are seen well, so that they rather than the places
-/// are out of reach.
+/// A gossip partition: this server has lost contact with probers whose regions are healthy, so the problem is
+/// connectivity to the probers rather than an outage.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Partition {
-    /// Since when, by the server's monotonic clock.
+    /// Start time, by the server's monotonic clock.
     pub since: Mono,
-    /// Who is lost though the place is seen well, by vantage index.
+    /// Lost probers whose regions are healthy, sorted by index.
     pub lost: Vec<VantageIx>,
 }
 
-/// A provider whose own API is in trouble, whatever its traffic does: nothing is changed there but for safety.
+/// A provider whose API is impaired, regardless of the health of its traffic. Only safety moves may change anything
+/// there.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApiTrouble {
-    /// Whose.
     pub provider: ProviderIx,
-    /// Since when, by the server's monotonic clock.
+    /// Start time, by the server's monotonic clock.
     pub since: Mono,
-    /// How it is known.
     pub cause: ApiCause,
 }
 
-/// A verdict with its evidence. The rule: at least half of the electorate eligible, two thirds of the eligible
-/// agreeing, and the agreeing ones of two providers.
+/// A verdict with its evidence. A verdict requires that at least half of the voters are eligible, that two thirds of
+/// those agree, and that the agreeing voters span two providers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    /// About what.
     pub accused: Accused,
-    /// The finding.
     pub health: Health,
-    /// Since when it stands, by the server's monotonic clock.
+    /// When the verdict last changed, by the server's monotonic clock.
     pub since: Mono,
-    /// Size of the electorate: configured vantages outside the accused.
+    /// Number of voters: the configured vantages outside the subject.
     pub electorate: u16,
-    /// How many of them are eligible.
+    /// Number of eligible voters.
     pub eligible: u16,
-    /// How many of the eligible agree with `health`.
+    /// Number of eligible voters that agree with `health`.
     pub agreeing: u16,
-    /// From how many providers these come.
+    /// Number of providers among the agreeing voters.
     pub agreeing_providers: u16,
-    /// One per member of the electorate, by vantage index; empty for endpoints that are Healthy. On a region or provider: what
-    /// the vantage alone would say of it, by the shares at which it falls.
+    /// One per voter, sorted by vantage; empty for Healthy endpoints. For a region or provider, each vote is what that
+    /// vantage alone would conclude, using the same failure thresholds.
     pub votes: Vec<Vote>,
 }
 
-/// Something that was found and is no verdict on a place for all.
+/// An observed problem that is not a global verdict on a location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// `prober`, `path`, `place`, `endpoint`, `service`, `api`, `gossip`.
@@ -344,28 +330,28 @@ pub struct Finding {
     pub name: String,
     /// `cut off`.
     pub word: &'static str,
-    /// Since when.
+    /// Start time.
     pub since: Mono,
-    /// In words.
+    /// A human-readable description.
     pub evidence: String,
 }
 
-/// `the health path answers and the user path does not, or slowly, at 5 of 7 vantages`
+/// Describes a user path failure seen by `against` of `eligible` vantages.
 #[must_use]
 pub fn user_path_sentence(against: usize, eligible: usize) -> String {
-    format!("the health path answers and the user path does not, or slowly, at {against} of {eligible} vantages")
+    format!("the health check passes but the user path fails or is slow at {against} of {eligible} vantages")
 }
 
 impl Verdict {
-    /// Whether the eligible probers bear it out, by two thirds and from two providers: a minority of them has said nothing that
-    /// counts.
+    /// Whether probers support the verdict: two thirds of the eligible ones, from at least two providers. A minority
+    /// does not count as evidence.
     #[must_use]
     pub fn is_by_probers(&self) -> bool {
         self.agreeing_providers >= 2 && u32::from(self.agreeing) * 3 >= u32::from(self.eligible) * 2
     }
 
-    /// Who says so, without full stop: the probers, the edges of whose word it is ill, or both. `found` is what
-    /// `kernel::why::findings` gives.
+    /// Describes the evidence from probers, edges or both, without a full stop. `found` is the result of
+    /// `kernel::why::findings`.
     #[must_use]
     pub fn evidence(&self, fleet: &Fleet, found: &[Finding]) -> String {
         let (eligible, agreeing, from) = (self.eligible, self.agreeing, self.agreeing_providers);
@@ -384,7 +370,7 @@ impl Verdict {
             Accused::Provider(_) => place.split_once('/').is_some_and(|(provider, _)| provider == name),
             Accused::Region(_) | Accused::Endpoint(_) => place == name,
         };
-        // What another service does at its place says nothing of an endpoint.
+        // Failures of another service in the same region are not evidence about this endpoint.
         let own = |service: &str| match self.accused {
             Accused::Endpoint(e) => fleet.services[fleet.endpoints[e.at()].service.at()].name.as_str() == service,
             Accused::Region(_) | Accused::Provider(_) => true,

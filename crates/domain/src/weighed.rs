@@ -1,4 +1,4 @@
-//! What weighing says: the full cost term by term, and for each split whether a move pays, with its numbers.
+//! The results of cost evaluation: the cost broken down by term, and for each split whether a move pays off.
 
 use crate::books::Totals;
 use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx};
@@ -8,32 +8,32 @@ use crate::units::{Bps, MilliRps, PicoDollars};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
-/// One part of a cost.
+/// One component of a cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Term {
-    /// Machines, spare ones included.
+    /// Instances, including spares.
     Compute,
-    /// Bytes to clients; of a move, its copy.
+    /// Bytes sent to clients or, for a move, the copied state.
     Egress,
-    /// Gateways, their bytes, and public addresses.
+    /// NAT gateways, their traffic, and public addresses.
     Nat,
-    /// Queries.
+    /// DNS queries.
     Dns,
     /// Bytes to replicas, and the CPU that sends them.
     Replication,
-    /// Of the state.
+    /// Snapshots of the state.
     Snapshots,
-    /// Of a move: both sides run.
+    /// Running both source and destination during a move.
     DoubleRunning,
-    /// Of a move: `Class::migration_cost`.
+    /// A move's `Class::migration_cost`.
     Migration,
-    /// Emissions at their price.
+    /// Emissions at the configured price.
     Carbon,
-    /// Round trips at their price.
+    /// Round-trip time at the configured price.
     Latency,
 }
 impl Term {
-    /// Every one, in order.
+    /// All terms, in order.
     pub const ALL: [Self; 10] = [
         Self::Compute,
         Self::Egress,
@@ -46,7 +46,7 @@ impl Term {
         Self::Carbon,
         Self::Latency,
     ];
-    /// For tables and metrics.
+    /// The label used in tables and metrics.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -62,24 +62,24 @@ impl Term {
             Self::Latency => "latency",
         }
     }
-    /// Whether a provider sends a bill for it.
+    /// Whether a provider bills for it.
     #[must_use]
     pub fn is_billed(self) -> bool {
         !matches!(self, Self::Carbon | Self::Latency)
     }
 }
 
-/// A cost by [`Term`]: of an hour, or of a move.
+/// The cost of one hour or one move, by [`Term`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Terms([PicoDollars; Term::ALL.len()]);
 impl Terms {
-    /// All together.
+    /// The sum of all terms.
     #[must_use]
     #[inline]
     pub fn total(&self) -> PicoDollars {
         self.0.iter().copied().sum()
     }
-    /// Those that are billed.
+    /// The sum of the billed terms.
     #[must_use]
     pub fn billed(&self) -> PicoDollars {
         Term::ALL.into_iter().filter(|t| t.is_billed()).map(|t| self[t]).sum()
@@ -97,95 +97,94 @@ impl IndexMut<Term> for Terms {
     }
 }
 
-/// On what a move rests.
+/// The justification for a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Basis {
     /// Past regret and the forecast together.
     Advice,
-    /// What staying has cost beyond all regret that is remembered.
+    /// The cost of staying, beyond the regret that the work function records.
     Overflow,
-    /// What following forecasts has cost more than the plain work function, which is followed now.
+    /// The excess cost of following forecasts over the plain work function algorithm, which is now followed instead.
     Guard,
-    /// It costs nothing, and an hour there is cheaper by the margin.
+    /// The move is free, and the hourly cost is lower by at least the margin.
     Free,
-    /// What stands breaks a limit of the class that can be kept again.
+    /// The current layout violates a limit of the class that can now be met again.
     Limits,
 }
 
-/// The numbers of one move, made or not.
+/// The figures behind a move, whether or not it is made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Evidence {
-    /// What `has` measures.
+    /// The quantity that `has` measures.
     pub basis: Basis,
-    /// What speaks for it.
+    /// The evidence accumulated so far.
     pub has: PicoDollars,
-    /// What must.
+    /// The evidence required to move.
     pub needs: PicoDollars,
-    /// By how much the best way to be there by now beats the best way to be here.
+    /// How much cheaper the best history ending in the goal layout is than the best one ending in the current layout.
     pub regret: PicoDollars,
-    /// Of the move: M.
+    /// The cost of the move, M.
     pub cost: PicoDollars,
-    /// Forecast for `horizon`, before the cost of the move; may be below zero.
+    /// Forecast saving over `horizon`, before the cost of the move. May be negative.
     pub saving: PicoDollars,
     /// The longer of four hours and the expected stay.
     pub horizon: Millis,
 }
 
-/// Why money does not move a split.
+/// The reason a split makes no economic move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stay {
-    /// Nothing that is feasible is better.
+    /// No feasible layout is better.
     Best,
-    /// The evidence is less than it needs.
+    /// The evidence is below the threshold.
     Evidence,
-    /// Past regret is less than this.
+    /// Past regret is below this amount.
     Regret(PicoDollars),
-    /// It would return to what it left, and the best choice in hindsight has not done so more often; free after this time.
+    /// The move would return to a recently left region, and the best sequence in hindsight has not done so more often.
+    /// It is allowed after this time.
     ReturnBudget(Millis),
-    /// It has stood for this long only.
+    /// The current layout has been active for only this long.
     Residency(Millis),
-    /// Only so much is left of the month's budget for moves.
+    /// Only this much of the month's move budget remains.
     Budget(PicoDollars),
-    /// A figure of this region, which carries, is stale or missing.
+    /// A feed value for this region, which carries traffic, is stale or missing.
     Stale(RegionIx),
-    /// A freeze, a switch or another move holds it, in words.
+    /// A freeze, a pause or another move blocks it, as described by the message.
     Held(String),
 }
 
-/// What money says of one split.
+/// The cost decision for one split.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ruling {
-    /// Class.
     pub class: ClassIx,
-    /// Group.
     pub group: GroupIx,
-    /// The best other shares; empty: there are none.
+    /// The best alternative weights. Empty if there are none.
     pub goal: Vec<Weight>,
-    /// For going there.
+    /// The evidence for moving to `goal`.
     pub evidence: Option<Evidence>,
-    /// None: it goes.
+    /// The reason to stay. `None` means move.
     pub stay: Option<Stay>,
-    /// From then on a figure behind it is stale, or the ruling itself.
+    /// The time at which the decision, or a value behind it, becomes stale.
     pub until: Wall,
 }
 
-/// What a cycle is told of the market.
+/// The cost evaluation results that a planning cycle uses.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Weighed {
-    /// By class and group.
+    /// Sorted by class and group.
     pub rulings: Arc<Vec<Ruling>>,
-    /// Regions, the cheapest first: where weighed classes go that must move.
+    /// Regions, cheapest first. Cost-managed classes that are forced to move use this order.
     pub cheapest: Vec<RegionIx>,
-    /// Endpoints under a notice of eviction, sorted.
+    /// Endpoints with an eviction notice, sorted.
     pub evicted: Vec<EndpointIx>,
 }
 impl Weighed {
-    /// Of one split.
+    /// The decision for one split.
     #[must_use]
     pub fn ruling(&self, class: ClassIx, group: GroupIx) -> Option<&Ruling> {
         self.rulings.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok().map(|at| &self.rulings[at])
     }
-    /// Whether the endpoint is under a notice.
+    /// Whether the endpoint has an eviction notice.
     #[must_use]
     #[inline]
     pub fn is_evicted(&self, endpoint: EndpointIx) -> bool {
@@ -196,39 +195,37 @@ impl Weighed {
 /// One region of a [`Sheet`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SheetLine {
-    /// Which.
     pub region: RegionIx,
-    /// What it carries.
+    /// Its current share.
     pub share: Bps,
-    /// Of an hour, if it carried everything; by the last figures, stale or not.
+    /// Hourly cost if it carried all the load, using the latest values even if they are stale.
     pub hourly: Terms,
-    /// Milligrams of CO₂e in such an hour.
+    /// Milligrams of CO₂e per hour if it carried all the load.
     pub carbon: u64,
-    /// Of moving everything there that stands elsewhere.
+    /// Cost of moving all remaining load to it.
     pub moving: Terms,
-    /// Measured from near the clients.
+    /// Round-trip time measured from near the clients.
     pub rtt: Option<Millis>,
-    /// The most that money may put there.
+    /// The maximum share that an economic move may give it.
     pub room: Bps,
-    /// Why it may put nothing more there, in words.
+    /// The reason an economic move may not add load here, if any.
     pub barred: Option<String>,
-    /// The term in which it differs most from what stands, in the direction of the whole difference.
+    /// The term that differs most from the current layout, in the same direction as the total difference.
     pub decides: Option<Term>,
 }
 
-/// The full cost of one class for some clients, region by region.
+/// The cost of one class for a client group, broken down by region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sheet {
-    /// Class.
     pub class: ClassIx,
-    /// Group; none: all together, as one site.
+    /// `None` covers all groups together, for a single-site class.
     pub group: Option<GroupIx>,
-    /// What is priced.
+    /// The demand that is priced.
     pub demand: MilliRps,
     /// Every region with an endpoint of the service.
     pub lines: Vec<SheetLine>,
-    /// Of the last weighing.
+    /// The latest cost decision.
     pub ruling: Option<Ruling>,
-    /// Since the books were opened.
+    /// Totals since the cost state was created.
     pub totals: Totals,
 }

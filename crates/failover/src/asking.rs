@@ -1,4 +1,4 @@
-//! When each agent is asked: one question at a time, a new order at once, the same one again after a pause.
+//! Schedules calls to agents: one at a time per agent, a new command immediately, and a repeated one after a pause.
 
 use crate::wire::Order;
 use std::collections::BTreeMap;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use tidegate_domain::{MemberId, Phase, Record};
 use tokio::time::Instant;
 
-/// After a question to which there was no answer.
+/// Retry delay after a failed call.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Between two questions to `member`: the shorter, the more its answer decides.
+/// Polling interval for `member`. The more depends on its answer, the shorter it is.
 pub(crate) fn pause(record: &Record, member: MemberId) -> Duration {
     Duration::from_millis(match record.phase {
         Phase::Fencing if record.heir.is_some() => 20,
@@ -27,12 +27,12 @@ struct Last {
     under_way: bool,
 }
 
-/// The last question to each.
+/// The last call to each member.
 #[derive(Default)]
 pub(crate) struct Turns(BTreeMap<MemberId, Last>);
 
 impl Turns {
-    /// Whether `member` is to be given `order` now; then that is under way.
+    /// Returns whether to send `order` to `member` now, and if so marks it as in flight.
     pub(crate) fn take(&mut self, member: MemberId, order: Order, pause: Duration, now: Instant) -> bool {
         let is_due = |last: &Last| !last.under_way && (last.order != order || last.at + last.pause <= now);
         let due = self.0.get(&member).is_none_or(is_due);
@@ -51,7 +51,7 @@ impl Turns {
         }
     }
 
-    /// How long until the next turn that is still to come.
+    /// Time until the next scheduled call.
     pub(crate) fn next(&self, now: Instant) -> Option<Duration> {
         let waiting = self.0.values().filter(|last| !last.under_way);
         waiting.filter_map(|last| (last.at + last.pause).checked_duration_since(now)).min()

@@ -1,6 +1,6 @@
-//! Calls to the agents of one database: by drivers and by each other.
+//! Client for one database's agents, used by coordinators and by other agents.
 //!
-//! A connection is kept until a call fails; the next one shows the certificates as they stand then.
+//! A connection is reused until a call fails. The next connection uses the current certificates.
 
 use crate::core::agent::Call;
 use crate::wire::{Order, Told, asked_out, call_out, told};
@@ -14,15 +14,14 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// A member that is gone must not cost others their turn. A standby is read twice within this.
+/// Call timeout. Short enough that a dead member does not delay others, and long enough to read a standby twice.
 const ANSWER: Duration = Duration::from_millis(1500);
-/// A machine that went without a word is noticed after two of these.
+/// Keep-alive interval and timeout. A vanished host is noticed after two of these.
 const ALIVE: Duration = Duration::from_secs(1);
 
-/// Where a member's agent is.
+/// The address of a member's agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Who.
     pub id: MemberId,
     /// `https://HOST:PORT`.
     pub agent: String,
@@ -49,7 +48,7 @@ pub struct Agents {
 }
 
 impl Agents {
-    /// Agents that are called when they are needed. Plain text is for this machine, or where it is `allowed`.
+    /// Creates a client that connects lazily. Plaintext is permitted only to this host, or if `allowed`.
     ///
     /// # Errors
     /// [`Fault`] when an address cannot be called.
@@ -72,10 +71,10 @@ impl Agents {
         Ok(Self { database: database.to_owned(), identity, lines })
     }
 
-    /// Gives an agent an order, and hears how it is.
+    /// Sends a command to an agent and returns its status.
     ///
     /// # Errors
-    /// In words. The order may have come all the same.
+    /// A message. The command may have arrived anyway.
     pub async fn ask(&self, member: MemberId, order: Order) -> Result<Told, String> {
         let asked = asked_out(&self.database, member, order);
         let answer = async {
@@ -85,10 +84,10 @@ impl Agents {
         told(self.in_time(member, answer).await?.into_inner())
     }
 
-    /// Asks another member to hold still for this one.
+    /// Asks another member to promise not to be promoted while this primary's lease runs.
     ///
     /// # Errors
-    /// In words. It may have promised all the same.
+    /// A message. The member may have promised anyway.
     pub async fn call(&self, member: MemberId, call: Call) -> Result<(), String> {
         let asked = call_out(&self.database, member, call);
         let answer = async {
@@ -121,7 +120,7 @@ impl Agents {
     }
 }
 
-/// What an agent says stands for itself; what befell the connection is told with all that it came from.
+/// Formats an error: an agent's message as it is, or a transport error with its causes.
 fn why(status: &Status) -> String {
     std::error::Error::source(status).map_or_else(|| status.message().to_owned(), |cause| explained(&whole(cause)))
 }

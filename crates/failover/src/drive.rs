@@ -1,6 +1,8 @@
-//! The driver's loop: reads the record, asks the kernel for the next step, keeps it, and does then what it says.
+//! The failover coordinator's loop: read the record, ask the planner for the next step, persist it, then run its
+//! effects.
 //!
-//! Any number may run at once: a step counts only for whom the store took it from, and every effect may come twice.
+//! Any number of coordinators may run at once. A step counts only for the one whose write succeeds, and every effect is
+//! idempotent.
 
 use crate::asking::{Turns, pause};
 use crate::calls::Agents;
@@ -16,85 +18,83 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// Between two looks at the record where nothing else happens.
+/// Interval between reads of the record when idle.
 const LOOK: Duration = Duration::from_millis(200);
-/// How often a wish is judged anew because the primary renewed its lease in between.
+/// Maximum attempts for an operator request, which is re-evaluated if the primary renews its lease in between.
 const TRIES: usize = 5;
 
-/// A step that was kept, for whoever writes a history.
+/// A persisted step, for the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Moved {
-    /// The record since then.
+    /// The record after the step.
     pub record: Record,
-    /// What happened.
+    /// Description of the step.
     pub sentence: &'static str,
 }
 
-/// A person's wish on its way to the driver.
+/// An operator's request to the coordinator.
 #[derive(Debug)]
 pub struct Request {
-    /// What is wanted.
     pub wish: Wish,
-    /// Only say what would be kept.
+    /// Preview only.
     pub dry_run: bool,
-    /// For the record that it leads to. Where nobody waits any more, nothing is done.
+    /// Receives the resulting record. The request is skipped if the receiver has gone.
     pub reply: oneshot::Sender<Result<Record, Unmet>>,
 }
 
-/// Why a wish led to no record.
+/// Why a request failed.
 #[derive(Debug)]
 pub enum Unmet {
-    /// The kernel says no. Nothing has changed.
+    /// The planner rejected it. Nothing has changed.
     Declined(Declined),
-    /// The record could not be read or kept.
+    /// The record could not be read or written.
     Store(KeptError),
 }
 
-/// How a database is, for readers.
+/// A snapshot of a database's state, for readers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Picture {
-    /// As it was read last; none: it was not read yet.
+    /// The record as last read. `None` before the first read.
     pub record: Option<Record>,
-    /// Why it cannot be read now.
+    /// The error, if the record cannot be read now.
     pub unread: Option<String>,
-    /// Why a primary that is down is left alone.
+    /// Why a primary that is down is not being failed over.
     pub held: Option<Obstacle>,
-    /// The primary's newest sign of life, by its own clock.
+    /// The primary's latest heartbeat, by its own clock.
     pub alive: Option<Wall>,
-    /// Of each member that is configured the verdict, and its agent's last answer.
+    /// Each configured member's verdict and its agent's last answer.
     pub members: BTreeMap<MemberId, (Health, Option<Answer>)>,
-    /// What would speak against each standby if the primary stopped now.
+    /// The reasons that each standby could not be promoted if the primary stopped now.
     pub outlook: Vec<(MemberId, Vec<Refusal>)>,
-    /// No failover begins by itself.
+    /// Whether automatic failover is paused.
     pub paused: bool,
 }
 
-/// All that a driver of one database needs.
+/// The dependencies of one database's failover coordinator.
 #[derive(Debug)]
 pub struct Drive {
-    /// Where its record is.
+    /// Access to the database's record.
     pub ledger: Ledger,
-    /// Its agents.
     pub agents: Arc<Agents>,
-    /// What is known from elsewhere; the driver ends when nobody tells any more.
+    /// Configuration and health from outside. The coordinator stops when the sender is dropped.
     pub known: watch::Receiver<Known>,
-    /// What people ask for.
+    /// Operator requests.
     pub requests: mpsc::Receiver<Request>,
-    /// For whoever writes a history. What does not fit is in the log alone.
+    /// Persisted steps, for the journal. If the channel is full, a step is only logged.
     pub moved: mpsc::Sender<Moved>,
-    /// For readers.
+    /// The snapshot for readers.
     pub picture: watch::Sender<Picture>,
-    /// As all agents have them.
+    /// Timing settings, which must match the agents'.
     pub times: Times,
-    /// What is accepted.
+    /// Limits that a promotion must meet.
     pub limits: Limits,
-    /// A clock that goes on while the machine sleeps.
+    /// A clock that keeps running while the host is suspended.
     pub clock: fn() -> Mono,
 }
 
 type Answers = JoinSet<(MemberId, Mono, Result<Told, String>)>;
 
-/// Who is being asked, and when each was asked last.
+/// Calls in flight, and the polling schedule.
 #[derive(Default)]
 struct Asking {
     answers: Answers,
@@ -102,7 +102,7 @@ struct Asking {
 }
 
 impl Drive {
-    /// Drives until nobody holds the other end of [`Self::known`].
+    /// Runs until the sender of [`Self::known`] is dropped.
     pub async fn run(mut self) {
         let mut driver = Driver::new(self.times, self.limits, (self.clock)());
         let (mut asking, mut held) = (Asking::default(), None);
@@ -135,7 +135,7 @@ impl Drive {
         }
     }
 
-    /// The effects of what is kept here are run by the next look, as those of another driver's step would be.
+    /// Handles a request. Its effects run in the next iteration, as those of another coordinator's step would.
     async fn serve(&self, driver: &mut Driver, request: Request) {
         let mut outcome = Err(Unmet::Store(KeptError::Overtaken));
         for _ in 0..TRIES {
@@ -144,7 +144,7 @@ impl Drive {
             }
             outcome = self.grant(driver, &request).await;
         }
-        // what was kept stands though nobody hears of it
+        // The change is persisted even if the caller has gone.
         let _ = request.reply.send(outcome);
     }
 
@@ -168,7 +168,7 @@ impl Drive {
         tracing::info!(epoch = %now.record.stamp.epoch, phase = ?now.record.phase, "{sentence}");
         let _ = self.moved.try_send(Moved { record: now.record.clone(), sentence });
         driver.read(&now.record, now.store, (self.clock)());
-        // Whoever gave an order must not find the record of before.
+        // Update the snapshot before replying, so that the caller does not see the old record.
         self.picture.send_modify(|picture| picture.record = Some(now.record.clone()));
         Ok(now)
     }
@@ -179,13 +179,13 @@ impl Drive {
                 driver.heard(member, word.answer(asked, (self.clock)(), replica), word.alive);
             }
             Err(why) => {
-                tracing::debug!(%member, why, "an agent was not heard");
+                tracing::debug!(%member, why, "an agent did not answer");
                 driver.unheard(member);
             }
         }
     }
 
-    /// Takes steps for as long as there are any; when time alone changes something.
+    /// Takes steps until none is left. Returns when the next one may be due.
     async fn step(
         &self,
         driver: &mut Driver,
@@ -198,7 +198,7 @@ impl Drive {
             let step = driver.step(&kept.record, kept.store, &known, (self.clock)());
             let Step { row, record, effects, wake, held: why } = step;
             if let Some(why) = why.as_ref().filter(|why| held.as_ref() != Some(*why)) {
-                tracing::error!("the primary is down and is left alone, since nobody could follow it: {why}");
+                tracing::error!("the primary is down and is left alone, since no standby could replace it: {why}");
             }
             *held = why;
             self.show(driver, &kept, held.as_ref(), &known);
@@ -211,10 +211,10 @@ impl Drive {
                     self.act(&now.record, effects, &known, asking);
                     kept = now;
                 }
-                // Somebody else drives too, or the primary has renewed its lease.
+                // Another coordinator wrote, or the primary renewed its lease.
                 Err(KeptError::Overtaken) => return Some((self.clock)()),
                 Err(error) => {
-                    tracing::warn!("a step of a failover could not be kept: {error}");
+                    tracing::warn!("a failover step could not be persisted: {error}");
                     return wake;
                 }
             }
@@ -247,7 +247,7 @@ impl Drive {
                 Act::Promote(member) => tell(Members::only(member), Order::Promote(stamp)),
                 // Every server derives the routes from the record.
                 Act::CutRoutes | Act::Route(_) => {}
-                // Agents do that by themselves: each sees that it does not follow.
+                // Agents rebuild by themselves when they find that they are not replicating.
                 Act::Rebuild(_) => {}
             }
         }

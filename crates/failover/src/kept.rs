@@ -1,7 +1,7 @@
-//! The record of one database in the store: read, and changed by compare-and-set alone.
+//! Reads one database's record from the store and updates it by compare-and-set.
 //!
-//! INVARIANT: a change is kept only if neither the record nor the store's life has changed since it was read: rules 1 and 23 of
-//! `docs/promotion.md`.
+//! INVARIANT: a change is written only if neither the record nor the store's incarnation has changed since the read:
+//! rules 1 and 23 of `docs/concepts/database-failover.md`.
 
 use crate::core::{Claim, Denied, Standing, renew};
 use std::sync::Arc;
@@ -9,49 +9,47 @@ use tidegate_domain::{Incarnation, Record};
 use tidegate_store::record::{INCARNATION, RecordError, database_key, decode_database, encode_database};
 use tidegate_store::{Condition, Op, Store, StoreError, Txn, off_runtime};
 
-/// A record as it stood at one revision.
+/// A record as read at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kept {
-    /// What it says.
     pub record: Record,
-    /// Which life the store was in.
+    /// The store's incarnation at that time.
     pub store: Incarnation,
     modified: u64,
 }
 impl Kept {
-    /// What agents need to know of it.
+    /// Returns the part of the record that agents need.
     #[must_use]
     pub fn standing(&self) -> Option<Standing> {
         Standing::of(&self.record, self.store)
     }
 }
 
-/// Why a record was not read or kept.
+/// Why a record could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum KeptError {
-    /// The store says why; whether something changed too.
+    /// A store error, which says whether anything changed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// What is kept there cannot be read. Nothing was changed.
+    /// The stored record cannot be decoded. Nothing was changed.
     #[error("the record of the database `{database}` cannot be read: {why}")]
     Record {
-        /// Which.
+        /// The database's name.
         database: String,
-        /// Why.
         why: RecordError,
     },
     /// There is no such database. Nothing was changed.
     #[error("the store has no database `{0}`: `replica-agent found` makes the first record")]
     Unknown(String),
-    /// Somebody else has changed it since it was read. Nothing was changed here; read it again.
+    /// Another writer changed the record since it was read. Nothing was changed here; read it again.
     #[error("the record has changed meanwhile")]
     Overtaken,
-    /// There is no lease under this record. Nothing was changed.
+    /// The record grants no lease. Nothing was changed.
     #[error("no lease: {0}")]
     Denied(#[from] Denied),
 }
 
-/// Where one database's record is. Every call blocks for a bounded time.
+/// Access to one database's record. Every call blocks for a bounded time.
 #[derive(Debug, Clone)]
 pub struct Ledger {
     store: Arc<dyn Store>,
@@ -79,12 +77,12 @@ impl Ledger {
         done.unwrap_or_else(|error| Err(error.into()))
     }
 
-    /// The record as it stands.
+    /// Reads the current record.
     ///
     /// # Errors
-    /// When there is none, it cannot be read, or the store is away.
+    /// When there is none, it cannot be decoded, or the store is unavailable.
     pub fn read(&self) -> Result<Kept, KeptError> {
-        // The life first: were the store restored in between, what is kept by it would be refused.
+        // Read the incarnation first, so that a write based on this read fails if the store is restored in between.
         let store = self.incarnation()?;
         let row = self.store.get(&database_key(&self.database))?;
         let row = row.ok_or_else(|| KeptError::Unknown(self.database.clone()))?;
@@ -99,10 +97,11 @@ impl Ledger {
         Ok(Incarnation(bytes.map_or(0, u64::from_be_bytes)))
     }
 
-    /// Writes `next` in the place of what was read as `before`.
+    /// Replaces the record that was read as `before` with `next`.
     ///
     /// # Errors
-    /// [`KeptError::Overtaken`] when that is no longer what stands there; when the store is away, it may have been written all the same.
+    /// [`KeptError::Overtaken`] when the record has changed. If the store is unavailable, the write may have succeeded
+    /// anyway.
     pub fn keep(&self, before: &Kept, next: Record) -> Result<Kept, KeptError> {
         let key = database_key(&self.database);
         let txn = Txn::of(vec![Op::put(key.clone(), encode_database(&next))]);
@@ -129,10 +128,11 @@ impl Ledger {
         Ok(Kept { record, store, modified: outcome.revision })
     }
 
-    /// Renews a primary's lease. `known` is what was read or kept last: where nobody else wrote since, one question to the store is enough.
+    /// Renews a primary's lease. `known` is the last record read or written. If it is still current, one store request
+    /// is enough.
     ///
     /// # Errors
-    /// [`KeptError::Denied`] when the record gives it none.
+    /// [`KeptError::Denied`] when the record grants no lease.
     pub fn renew(&self, known: Option<Kept>, claim: &Claim) -> Result<Kept, KeptError> {
         if let Some(known) = known
             && let Ok(next) = renew(&known.record, known.store, claim)

@@ -1,7 +1,7 @@
-//! The shell of a failover: the record in the store, calls to agents, and the driver's loop.
+//! The I/O side of database failover: the record in the store, calls to agents, and the coordinator's loop.
 //!
-//! Owns what driver and agents both need to reach each other and the record. Refuses to decide: who becomes primary is the kernel's
-//! word, when a member serves is its agent's.
+//! Shared by coordinators and agents. The planner decides which member becomes primary, and each agent decides when its
+//! member serves.
 
 mod asking;
 mod calls;

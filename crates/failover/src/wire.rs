@@ -1,4 +1,4 @@
-//! Messages between agents and drivers, and what they mean. A message that lacks something is refused as a whole.
+//! Wire conversions for messages between agents and coordinators. An incomplete message is rejected.
 
 use crate::core::Replica;
 use crate::core::agent::{Call, Word};
@@ -6,30 +6,30 @@ use tidegate_domain::{Epoch, Incarnation, Lsn, MemberId, Mono, Stamp, Wall};
 use tidegate_proto::v1::agent_asked::Order as WireOrder;
 use tidegate_proto::v1::{AgentAsked, AgentTold, EpochStamp, HoldAsked, StandbyTold};
 
-/// The version of these messages that is spoken here.
+/// The protocol version.
 pub const FORMAT: u32 = 1;
 
-/// What a driver wants of an agent.
+/// A coordinator's command to an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// To hear how it is.
+    /// Report status.
     Hear,
-    /// To know that this stamp is in force.
+    /// Accept that this stamp is in force.
     Seal(Stamp),
-    /// The same in a switchover.
+    /// Like `Seal`, during a switchover.
     HandOver(Stamp),
-    /// To write a checkpoint before it answers. Binds it to nothing.
+    /// Write a checkpoint before answering. Implies no promise.
     Checkpoint,
-    /// To become primary.
+    /// Become primary.
     Promote(Stamp),
 }
 
-/// An agent's answer: its word, and how far its standby is.
+/// An agent's response: its status and its standby's position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Told {
-    /// Of the agent itself.
+    /// The agent's own status.
     pub word: Word,
-    /// Read after the word was given.
+    /// Read after the status.
     pub replica: Option<Replica>,
 }
 
@@ -40,7 +40,7 @@ fn stamp(wire: EpochStamp) -> Stamp {
     Stamp { incarnation: Incarnation(wire.incarnation), epoch: Epoch(wire.epoch) }
 }
 
-/// An order to `member`.
+/// Encodes a command to `member`.
 #[must_use]
 pub fn asked_out(database: &str, member: MemberId, order: Order) -> AgentAsked {
     let hand_over = matches!(order, Order::HandOver(_));
@@ -53,10 +53,10 @@ pub fn asked_out(database: &str, member: MemberId, order: Order) -> AgentAsked {
     AgentAsked { format: FORMAT, database: database.to_owned(), member: u32::from(member.0), order, hand_over }
 }
 
-/// Refuses what is for somebody else, or of another version.
+/// Rejects a message for another member or of another version.
 fn addressed(format: u32, database: &str, member: u32, me: (&str, MemberId)) -> Result<(), String> {
     if format != FORMAT {
-        return Err(format!("version {format} of these messages is not spoken here, {FORMAT} is"));
+        return Err(format!("protocol version {format} is not supported; this agent uses version {FORMAT}"));
     }
     if (database, member) != (me.0, u32::from(me.1.0)) {
         return Err(format!("this is the agent of `{}`, {}, and not of `{database}`, member {member}", me.0, me.1));
@@ -64,10 +64,10 @@ fn addressed(format: u32, database: &str, member: u32, me: (&str, MemberId)) -> 
     Ok(())
 }
 
-/// Reads an order to `me`.
+/// Decodes a command addressed to `me`.
 ///
 /// # Errors
-/// In words for the caller.
+/// A message for the caller.
 pub fn asked(wire: AgentAsked, me: (&str, MemberId)) -> Result<Order, String> {
     let AgentAsked { format, database, member, order, hand_over } = wire;
     addressed(format, &database, member, me)?;
@@ -80,7 +80,7 @@ pub fn asked(wire: AgentAsked, me: (&str, MemberId)) -> Result<Order, String> {
     })
 }
 
-/// An answer.
+/// Encodes a response.
 #[must_use]
 pub fn told_out(told: &Told) -> AgentTold {
     let Told { word: Word { seen, promised, leased, primary, alive }, replica } = *told;
@@ -94,10 +94,10 @@ pub fn told_out(told: &Told) -> AgentTold {
     AgentTold { seen: Some(stamp_out(seen)), promised, leased, primary, alive_ms: alive.map(|at| at.0), standby }
 }
 
-/// Reads an answer.
+/// Decodes a response.
 ///
 /// # Errors
-/// When it does not say what the agent has seen.
+/// When it lacks the stamp that the agent has seen.
 pub fn told(wire: AgentTold) -> Result<Told, String> {
     let AgentTold { seen, promised, leased, primary, alive_ms, standby } = wire;
     let seen = stamp(seen.ok_or("an agent's answer without a stamp")?);
@@ -112,7 +112,7 @@ pub fn told(wire: AgentTold) -> Result<Told, String> {
     Ok(Told { word, replica })
 }
 
-/// A primary's question to `member`.
+/// Encodes a primary's hold request to `member`.
 #[must_use]
 pub fn call_out(database: &str, member: MemberId, call: Call) -> HoldAsked {
     let Call { from, stamp, sent, alive } = call;
@@ -127,15 +127,15 @@ pub fn call_out(database: &str, member: MemberId, call: Call) -> HoldAsked {
     }
 }
 
-/// Reads a primary's question to `me`.
+/// Decodes a primary's hold request addressed to `me`.
 ///
 /// # Errors
-/// In words for the caller.
+/// A message for the caller.
 pub fn call(wire: HoldAsked, me: (&str, MemberId)) -> Result<Call, String> {
     let HoldAsked { format, database, member, from, stamp: asked, sent, alive_ms } = wire;
     addressed(format, &database, member, me)?;
     let from = u8::try_from(from).ok().filter(|from| *from < 64).ok_or("no member has this number")?;
-    let stamp = stamp(asked.ok_or("a question without a stamp")?);
+    let stamp = stamp(asked.ok_or("a request without a stamp")?);
     Ok(Call { from: MemberId(from), stamp, sent: Mono(sent), alive: alive_ms.map(Wall) })
 }
 

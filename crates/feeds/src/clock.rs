@@ -1,11 +1,11 @@
-//! Dates as providers write them, and a provider's clock as its answers show it.
+//! Parses providers' date formats and estimates a provider's clock skew from its responses.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_domain::{Millis, Wall};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// `Date` counts whole seconds, and servers renew it once a second.
+/// Tolerance in milliseconds: `Date` has whole seconds, and servers update it once a second.
 const GRAIN: i64 = 2000;
 
 fn wall(time: SystemTime) -> Wall {
@@ -34,7 +34,7 @@ pub(crate) fn iso(at: Wall) -> String {
     format!("{}T{:02}:{:02}:{:02}Z", t.date(), t.hour(), t.minute(), t.second())
 }
 
-/// Tells a clock that is behind from a cache that is: the clock runs.
+/// Distinguishes a provider clock that is behind from a stale cache: only the clock keeps advancing.
 #[derive(Debug, Default)]
 pub(crate) struct TheirClock {
     ahead: i64,
@@ -43,13 +43,13 @@ pub(crate) struct TheirClock {
 }
 
 impl TheirClock {
-    /// When, by our clock, the provider made an answer with these `Date` and `Age` (RFC 9111, 4.2.3).
+    /// When the provider generated a response with this `Date` and `Age`, by our clock (RFC 9111, 4.2.3).
     pub(crate) fn made(&mut self, date: Option<Wall>, age: Millis, now: Wall) -> Wall {
         let by_age = Wall(now.0.saturating_sub_unsigned(age.0));
         let Some(date) = date else { return by_age };
         let ahead = date.0 - now.0;
         let runs = age.0 == 0 && self.last.is_some_and(|(was, then)| date > was && (ahead - then).abs() <= GRAIN);
-        // No cache makes a date later.
+        // A cache cannot make a date later, so a larger offset is real skew.
         if runs || ahead > self.ahead {
             self.ahead = ahead;
         }
@@ -57,7 +57,7 @@ impl TheirClock {
         by_age.min(Wall(date.0 - self.ahead + GRAIN))
     }
 
-    /// Milliseconds by which it is ahead of ours; 0 where `Date` cannot tell.
+    /// Milliseconds by which the provider's clock is ahead of ours. 0 if that is within the resolution of `Date`.
     pub(crate) fn skew(&self) -> i64 {
         if self.ahead.abs() <= GRAIN { 0 } else { self.ahead }
     }

@@ -1,4 +1,4 @@
-//! Decimal text to twelve fixed places and back. No figure of a feed passes through a float.
+//! Converts decimal text to and from fixed point with twelve decimal places, so feed values never pass through a float.
 
 /// 1, in twelve places.
 pub(crate) const ONE: i128 = 1_000_000_000_000;
@@ -29,7 +29,7 @@ pub(crate) fn show(value: i128) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// In thousandths, rounded; none below zero.
+/// Rounds to thousandths. `None` if negative.
 pub(crate) fn thousandths(value: i128) -> Option<u64> {
     u64::try_from(value.checked_add(MILLI / 2)? / MILLI).ok().filter(|_| value >= 0)
 }

@@ -1,7 +1,7 @@
-//! A stand-in for every provider, on loopback, for tests and demos.
+//! A fake of every provider on loopback, for tests and demos.
 //!
-//! Its answers are written after the providers' documentation, with the lookalikes that real lists hold. It pages, checks
-//! keys and signatures, and fails as it is told to.
+//! Its responses follow the providers' documentation, including the near-duplicate entries found in real lists. It
+//! paginates, checks keys and signatures, and supports fault injection.
 
 mod answers;
 
@@ -25,14 +25,14 @@ use tidegate_domain::{MilliRps, Millis, Signal, Wall};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-/// A way to fail.
+/// A failure to inject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
     /// 429, with a `Retry-After` of so many seconds.
     Throttled(u32),
     /// 500, with the request's headers in the body, as a careless gateway does.
     ServerError,
-    /// No answer comes.
+    /// Never responds.
     Slow,
     /// The connection ends in the middle of the body.
     Truncated,
@@ -40,13 +40,13 @@ pub enum Failure {
     Html,
     /// Its clock is so many milliseconds ahead; below zero, behind.
     Skew(i64),
-    /// Every figure is 0.
+    /// Every value is 0.
     Zero,
-    /// Every figure is a tenth higher, and dated as the last good answer's.
+    /// Every value is 10% higher, with the timestamp of the last good response.
     Revised,
-    /// A cache repeats what was true when this was set, with every date so much older.
+    /// A cache repeats the values from when this was set, with every date older by this much.
     Frozen(Millis),
-    /// The same, but the server lives: `Date` runs on.
+    /// Like `Frozen`, but the `Date` header keeps advancing.
     Stuck(Millis),
     /// Every page names a next one.
     Endless,
@@ -58,7 +58,7 @@ pub enum Failure {
     Edited(String, String),
 }
 
-/// By measure and the provider's name of the subject, in twelve places.
+/// Values by measure and the provider's name for the subject, in fixed point.
 type Figures = BTreeMap<(Measure, String), i128>;
 
 #[derive(Debug, Default)]
@@ -66,14 +66,14 @@ struct World {
     figures: Figures,
     /// Deadlines, by endpoint.
     notices: BTreeMap<String, Wall>,
-    /// Since when, and what was true then.
+    /// Each failure, when it began, and the values at that time.
     failures: BTreeMap<Kind, (Failure, Wall, Figures)>,
     last_good: BTreeMap<Kind, Wall>,
     requests: BTreeMap<Kind, u64>,
     rotations: u32,
 }
 
-/// The running stand-in. Dropping it ends it.
+/// The running fake server. Dropping it stops it.
 #[derive(Debug)]
 pub struct FakeFeeds {
     origin: String,
@@ -81,16 +81,16 @@ pub struct FakeFeeds {
     _task: JoinSet<()>,
 }
 
-/// Its regions and grids are called as what follows the provider in a region's name.
+/// The fake's name for a region or grid: the region name without its provider.
 fn theirs(region: &str) -> &str {
     region.rsplit('/').next().unwrap_or(region)
 }
 
 impl FakeFeeds {
-    /// Listens on a free port, and knows no figure yet.
+    /// Listens on a free port, with no values set.
     ///
     /// # Errors
-    /// There is no port.
+    /// No port can be bound.
     pub async fn start() -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let origin = format!("http://{}", listener.local_addr()?);
@@ -121,7 +121,7 @@ impl FakeFeeds {
         format!("{}/{endpoint}/~", self.url(kind))
     }
 
-    /// Sets a figure of a region such as `azure/westeurope`.
+    /// Sets a value for a region such as `azure/westeurope`.
     pub fn set(&self, region: &str, signal: Signal) {
         let (measure, value) = Measure::of(signal);
         lock(&self.world).figures.insert((measure, theirs(region).into()), value);
@@ -132,17 +132,18 @@ impl FakeFeeds {
         lock(&self.world).figures.insert((Measure::Demand, subject.into()), i128::from(load.0) * MILLI);
     }
 
-    /// Gives an endpoint's machine notice, so long before its end. It stands until [`spare`](Self::spare).
+    /// Issues an eviction notice for an endpoint's instance, with the deadline `notice` from now. It stays until
+    /// [`spare`](Self::spare).
     pub fn evict(&self, endpoint: &str, notice: Millis) {
         lock(&self.world).notices.insert(endpoint.into(), clock::now() + notice);
     }
 
-    /// Takes a notice back, as when a new machine has the address.
+    /// Withdraws an eviction notice, as when a new instance takes over the address.
     pub fn spare(&self, endpoint: &str) {
         lock(&self.world).notices.remove(endpoint);
     }
 
-    /// Lets every answer of a kind fail until [`mend`](Self::mend).
+    /// Makes every response of a kind fail until [`mend`](Self::mend).
     pub fn fail(&self, kind: Kind, failure: Failure) {
         let world = &mut *lock(&self.world);
         world.failures.insert(kind, (failure, clock::now(), world.figures.clone()));
@@ -164,10 +165,10 @@ impl FakeFeeds {
         lock(&self.world).rotations += 1;
     }
 
-    /// Writes `KIND.key` for each kind that takes one. Every key holds the text `fake-secret`.
+    /// Writes `KIND.key` for each kind that needs one. Every key contains the text `fake-secret`.
     ///
     /// # Errors
-    /// Those of the directory.
+    /// I/O errors from writing to the directory.
     pub fn write_keys(&self, directory: &Path) -> io::Result<()> {
         let key = lock(&self.world).key();
         for kind in Kind::ALL.into_iter().filter(|kind| kind.takes_key()) {
@@ -190,10 +191,10 @@ impl FakeFeeds {
     }
 
     /// Writes the keys and a `signals.yaml` that points here, and returns its path. Subjects are regions, endpoints or
-    /// `service/class@group`, as the kind needs; `every` and `fresh_for` are 200 ms at least.
+    /// `service/class@group`, depending on the kind. `every` and `fresh_for` must be at least 200 ms.
     ///
     /// # Errors
-    /// Those of the directory.
+    /// I/O errors from writing to the directory.
     pub fn write_settings(
         &self,
         directory: &Path,
@@ -241,18 +242,18 @@ fn http_date(at: Wall) -> String {
     httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis((at - Wall(0)).0))
 }
 
-/// The world as one request finds it.
+/// Snapshot of the fake's state for one request.
 struct Scene {
     failure: Option<Failure>,
     figures: Figures,
     /// Deadlines by the clock of `date`.
     notices: BTreeMap<String, Wall>,
     key: String,
-    /// What signatures are held against.
+    /// The time that signatures are checked against.
     clock: Wall,
-    /// Of the answer.
+    /// The response's `Date`.
     date: Wall,
-    /// Of the figures in it.
+    /// Timestamp of the values in the response.
     dated: Wall,
 }
 
@@ -314,6 +315,6 @@ async fn serve(world: Arc<Mutex<World>>, request: Request<Incoming>) -> io::Resu
         body.truncate(body.len() / 2);
         response = response.header("connection", "close");
     }
-    // Mapped, it hides its length from hyper, which would not let the header lie.
+    // Mapping the body hides its length from hyper, which would otherwise reject a wrong Content-Length.
     response.body(Full::new(body).map_frame(|frame| frame).boxed()).map_err(io::Error::other)
 }

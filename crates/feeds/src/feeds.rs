@@ -1,4 +1,4 @@
-//! The pollers: one task for each subject, so that none waits for another's time-out.
+//! Feed pollers. Each subject has its own task, so one timeout does not delay the others.
 
 use crate::clock;
 use crate::http::back_off;
@@ -14,35 +14,35 @@ use tidegate_domain::{Millis, Reading, Wall};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// What one poll of one subject gave.
+/// Readings from one poll of one subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
     /// The feed's name.
     pub feed: String,
-    /// Never empty. What stands is told again at every poll.
+    /// Never empty. Unchanged values are repeated on every poll.
     pub readings: Vec<Reading>,
 }
 
-/// How a feed fares. Counts are since the start, and a poll is of one subject.
+/// Health and counters of a feed. Counts are since startup, and one poll covers one subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeedStatus {
-    /// Its name.
+    /// The feed's name.
     pub name: String,
-    /// Its kind.
+    /// The feed's kind.
     pub kind: Kind,
-    /// The last poll without trouble.
+    /// Time of the last successful poll.
     pub last_success: Option<Wall>,
-    /// The last trouble, mended or not; it begins with its subject.
+    /// The last error, even if since resolved. Its message starts with the subject.
     pub last_error: Option<(Wall, Trouble)>,
-    /// The subjects whose last poll had trouble.
+    /// Subjects whose last poll failed.
     pub failing: BTreeMap<String, Trouble>,
-    /// Good and bad.
+    /// Total polls, successful or not.
     pub polls: u64,
-    /// Polls with trouble.
+    /// Failed polls, by cause.
     pub failures: BTreeMap<Cause, u64>,
-    /// Handed on.
+    /// Readings delivered.
     pub readings: u64,
-    /// Of those, other figures for a moment that had one.
+    /// Readings that replaced an earlier value for the same time.
     pub revised: u64,
     /// By how much the provider's clock is ahead of ours; 0 within two seconds.
     pub skew_ms: i64,
@@ -56,11 +56,11 @@ pub struct Feeds {
 }
 
 impl Feeds {
-    /// Starts polling at once, on the current tokio runtime. The channel holds 256 batches; while it is full the pollers
-    /// wait. Without feeds it is closed.
+    /// Starts polling immediately on the current tokio runtime. The channel holds 256 batches, and pollers wait while
+    /// it is full. If there are no feeds, it is closed.
     ///
     /// # Errors
-    /// TLS cannot be set up. A provider that fails is no error here: see [`status`](Self::status).
+    /// TLS cannot be set up. Provider failures are reported by [`status`](Self::status) instead.
     pub fn start(feeds: &[Feed]) -> Result<(Self, mpsc::Receiver<Batch>), Trouble> {
         let (out, batches) = mpsc::channel(256);
         let (mut all, mut tasks) = (Vec::new(), JoinSet::new());
@@ -80,7 +80,7 @@ impl Feeds {
             let mut shared = None;
             // Google's catalog has no filter: it is read once for all regions.
             for subjects in feed.subjects.chunks(if feed.kind == Kind::GcpPrices { usize::MAX } else { 1 }) {
-                // Each machine has a metadata service of its own, with its own limits.
+                // Each instance has its own metadata service, with its own rate limits.
                 let provider = match shared.take().filter(|_| !feed.kind.is_notices()) {
                     Some(provider) => provider,
                     None => Arc::new(Provider::new(&feed, &subjects[0].url)?),
@@ -94,7 +94,7 @@ impl Feeds {
         Ok((Self { status: all, _tasks: tasks }, batches))
     }
 
-    /// Of every feed, in the file's order.
+    /// Status of every feed, in the order of the settings file.
     #[must_use]
     pub fn status(&self) -> Vec<FeedStatus> {
         self.status.iter().map(|status| lock(status).clone()).collect()
@@ -137,7 +137,7 @@ impl Poller {
         }
     }
 
-    /// Judges and counts. One bad figure does not take its good neighbour along.
+    /// Validates the values and updates the counters. One bad value does not discard the others.
     fn take(&self, subject: &str, judge: &mut Judge, found: Found, times: &Times) -> Vec<Reading> {
         let mut status = lock(&self.status);
         let mut trouble = found.as_ref().err().cloned().or_else(|| times.fresh(times.made).err());
@@ -157,7 +157,7 @@ impl Poller {
         let (feed, before) = (self.feed.name.as_str(), status.failing.remove(subject));
         if let Some(trouble) = trouble {
             if before.is_none_or(|before| before.cause != trouble.cause) {
-                tracing::warn!(feed, subject, %trouble, "a feed fails");
+                tracing::warn!(feed, subject, %trouble, "feed poll failed");
             }
             *status.failures.entry(trouble.cause).or_default() += 1;
             status.last_error =
@@ -165,7 +165,7 @@ impl Poller {
             status.failing.insert(subject.into(), trouble);
         } else {
             if before.is_some() {
-                tracing::info!(feed, subject, "a feed is well again");
+                tracing::info!(feed, subject, "feed recovered");
             }
             status.last_success = Some(times.now);
         }

@@ -5,22 +5,22 @@ use crate::{clock, decimal};
 use std::io::{self, Write};
 use tidegate_domain::{PicoDollars, RegionName, Term, Wall};
 
-/// What one term cost for one class in one region over one period, by the model: no bill is read.
+/// Modelled cost of one term for one class in one region over one period. It does not come from a bill.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CostRecord {
-    /// The period's first moment.
+    /// Start of the period, inclusive.
     pub start: Wall,
-    /// The first moment after it.
+    /// End of the period, exclusive.
     pub end: Wall,
     /// `payroll`.
     pub service: String,
     /// `eu`.
     pub class: String,
-    /// Where.
+    /// Region in which the cost arose.
     pub region: RegionName,
-    /// For what.
+    /// Cost term, such as compute or egress.
     pub term: Term,
-    /// Of the whole period.
+    /// Total for the period.
     pub cost: PicoDollars,
 }
 
@@ -85,11 +85,11 @@ impl CostRecord {
     }
 }
 
-/// Writes CSV in the columns of FOCUS 1.0, in exact dollars. Carbon and latency, for which nobody sends a bill, are 0 in
-/// its cost columns; `x_WeighedCost` holds every term.
+/// Writes CSV with the FOCUS 1.0 columns, in exact dollars. Carbon and latency are not billed, so they are 0 in the
+/// cost columns; `x_WeighedCost` includes every term.
 ///
 /// # Errors
-/// Those of `out`.
+/// I/O errors from `out`.
 pub fn write_focus(mut out: impl Write, records: &[CostRecord]) -> io::Result<()> {
     writeln!(out, "{COLUMNS}")?;
     records.iter().try_for_each(|record| writeln!(out, "{}", record.focus()))?;

@@ -1,4 +1,4 @@
-//! What was read and what it cost, kept on disk or in Prometheus. Whoever records never waits for either.
+//! History of readings and costs, stored on disk or in Prometheus. Recording never blocks on either.
 
 mod remote;
 mod ring;
@@ -19,9 +19,9 @@ use std::time::Duration;
 use tidegate_domain::{PicoDollars, Reading, Wall};
 use tokio::sync::{mpsc, watch};
 
-/// Records that may wait; what comes beyond them is dropped and counted.
+/// Queue capacity. Records beyond it are dropped and counted.
 const QUEUE: usize = 500_000;
-/// Records of one write.
+/// Maximum records per write.
 const BATCH: usize = 1000;
 
 #[derive(Debug)]
@@ -30,18 +30,18 @@ enum Entry {
     Cost(CostRecord),
 }
 
-/// How keeping fares, in records since the start.
+/// Write status of the history. Counts are records since startup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HistoryStatus {
     /// Synced to disk, or acknowledged.
     pub written: u64,
     /// In memory only.
     pub waiting: u64,
-    /// Lost: too many waited, or their write was refused for good.
+    /// Lost because the queue was full or the write was permanently rejected.
     pub dropped: u64,
     /// The last write failed.
     pub failing: bool,
-    /// The last trouble, mended or not.
+    /// The last error, even if since resolved.
     pub last_error: Option<(Wall, Trouble)>,
 }
 
@@ -60,11 +60,11 @@ pub struct History {
 }
 
 impl History {
-    /// Opens it and starts its writer on the current tokio runtime. `directory` is the ring's where the settings name
-    /// none; `server` tells this writer's series from its peers' in Prometheus.
+    /// Opens the history and starts its writer on the current tokio runtime. `directory` is the default for the on-disk
+    /// ring. `server` distinguishes this writer's series from its peers' in Prometheus.
     ///
     /// # Errors
-    /// The directory cannot be made or has another writer; TLS cannot be set up.
+    /// The directory cannot be created or has another writer, or TLS cannot be set up.
     pub fn open(settings: &HistorySettings, directory: &Path, server: &str) -> Result<Self, Trouble> {
         let keeper = match &settings.0 {
             Place::Disk { directory: named, bytes } => {
@@ -84,8 +84,9 @@ impl History {
         self.record(readings.iter().cloned().map(Entry::Reading));
     }
 
-    /// Queues cost records and returns at once. Hand in a period once, whole, when it has ended: records of one call that
-    /// differ in nothing but cost are summed, and one that equals an earlier call's is taken for a repetition.
+    /// Queues cost records and returns at once. Submit each period once, complete, after it has ended. Records in one
+    /// call that differ only in cost are summed, and one equal to a record from an earlier call is treated as a
+    /// duplicate.
     pub fn record_costs(&self, records: &[CostRecord]) {
         let mut sums = BTreeMap::<_, PicoDollars>::new();
         for record in records {
@@ -105,10 +106,10 @@ impl History {
         });
     }
 
-    /// Waits until nothing waits.
+    /// Waits until the queue is empty.
     ///
     /// # Errors
-    /// At once while writing fails; it is tried on.
+    /// Returns immediately while writes are failing. They are still retried.
     pub async fn flush(&self) -> Result<(), Trouble> {
         let mut changes = self.status.subscribe();
         let status = changes.wait_for(|status| status.waiting == 0 || status.failing).await;
@@ -125,7 +126,7 @@ impl History {
     /// The written readings with `from <= available_at < to`, in that order.
     ///
     /// # Errors
-    /// The disk or the query API fails; of Prometheus, more than 400 days are asked.
+    /// The disk or the query API fails, or more than 400 days are requested from Prometheus.
     pub async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<Reading>, Trouble> {
         match self.keeper.clone() {
             Keeper::Disk(_, reader) => aside(move || reader.readings(from, to)).await,
@@ -133,7 +134,7 @@ impl History {
         }
     }
 
-    /// The written cost records with `from < end <= to`, sorted: spans that meet count each once.
+    /// The written cost records with `from < end <= to`, sorted. Adjacent ranges count each record once.
     ///
     /// # Errors
     /// As [`readings`](Self::readings).
@@ -170,7 +171,7 @@ async fn write(keeper: Keeper, mut queue: mpsc::Receiver<Entry>, status: watch::
 }
 
 impl HistoryStatus {
-    /// `settled` records wait no longer.
+    /// Records a write result. `settled` is the number of records that left the queue.
     fn note(&mut self, result: Result<(), Trouble>, settled: u64) {
         let was_failing = std::mem::replace(&mut self.failing, result.is_err());
         self.waiting -= settled;
@@ -178,7 +179,7 @@ impl HistoryStatus {
             Ok(()) => self.written += settled,
             Err(trouble) => {
                 if !was_failing {
-                    tracing::warn!(%trouble, "history is not written");
+                    tracing::warn!(%trouble, "failed to write history");
                 }
                 self.dropped += settled;
                 self.last_error = Some((clock::now(), trouble));

@@ -1,4 +1,5 @@
-//! The one way out: paced, bounded in time and size, and never redirected, since a key would follow.
+//! The HTTP client for all feeds: rate limited, with bounded time and response size. It never follows redirects, which
+//! would leak the key.
 
 use crate::trouble::{Cause, Trouble, lock, malformed};
 use crate::{clock, secret};
@@ -12,7 +13,7 @@ use std::time::Duration;
 use tidegate_domain::{Millis, Wall};
 use tokio::time::Instant;
 
-/// How a provider is called.
+/// Credentials and limits for calling a provider.
 #[derive(Debug, Clone)]
 pub(crate) struct Access {
     pub(crate) key_file: Option<PathBuf>,
@@ -21,14 +22,14 @@ pub(crate) struct Access {
     pub(crate) per_minute: u32,
 }
 
-/// Shared by all who count against one rate limit.
+/// Shared by all pollers that count against one rate limit.
 #[derive(Debug)]
 pub(crate) struct Http {
     client: Client,
     access: Access,
     body_max: usize,
     pause_max: Duration,
-    /// No request before this.
+    /// Earliest time for the next request.
     next: Mutex<Instant>,
     queue: tokio::sync::Mutex<()>,
 }
@@ -37,7 +38,7 @@ pub(crate) struct Answer {
     pub(crate) status: StatusCode,
     pub(crate) date: Option<Wall>,
     pub(crate) age: Millis,
-    /// When its head came.
+    /// When the response headers arrived.
     pub(crate) came: Wall,
     pub(crate) body: Vec<u8>,
 }
@@ -47,7 +48,7 @@ pub(crate) fn is_loopback(url: &Url) -> bool {
     host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// `path` below `base`, with the pairs that have a value.
+/// Appends `path` to `base`, with the query pairs that have a value.
 pub(crate) fn below(base: &Url, path: &str, query: &[(&str, &str)]) -> Url {
     let mut url = base.clone();
     url.set_path(&format!("{}/{path}", base.path().trim_end_matches('/')));
@@ -57,7 +58,7 @@ pub(crate) fn below(base: &Url, path: &str, query: &[(&str, &str)]) -> Url {
     url
 }
 
-/// After so many failures in a row: doubling from `first` to `most`, less up to a half by chance.
+/// Delay after `failures` consecutive failures: doubles from `first` up to `most`, minus up to half in jitter.
 pub(crate) fn back_off(failures: u32, first: Duration, most: Duration) -> Duration {
     first.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(most) * fastrand::u32(500..=1000) / 1000
 }
@@ -65,7 +66,7 @@ pub(crate) fn back_off(failures: u32, first: Duration, most: Duration) -> Durati
 fn failed(error: reqwest::Error) -> Trouble {
     if error.is_timeout() {
         return Cause::Slow
-            .says("no whole answer came in time", "if it lasts, check the way there, or raise `timeout`");
+            .says("no complete response arrived in time", "if it persists, check the network path, or raise `timeout`");
     }
     if error.is_body() || error.is_decode() {
         return malformed("the answer was cut off");
@@ -76,11 +77,11 @@ fn failed(error: reqwest::Error) -> Trouble {
     while let Some(source) = root.source() {
         root = source;
     }
-    Cause::Unreachable.says(format!("{host} is not reached ({root})"), "check the URL, DNS and the way out")
+    Cause::Unreachable.says(format!("{host} is unreachable ({root})"), "check the URL, DNS and outbound connectivity")
 }
 
 impl Http {
-    /// For the origin of `url`. `pause_max` bounds what a `Retry-After` can ask.
+    /// Creates a client for the origin of `url`. `pause_max` caps the delay that `Retry-After` can impose.
     pub(crate) fn new(url: &Url, access: &Access, body_max: usize, pause_max: Duration) -> Result<Self, Trouble> {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
@@ -88,7 +89,7 @@ impl Http {
             .timeout(access.timeout)
             .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
         if url.scheme() == "http" {
-            // A proxy would read the key, or answer with its own machine's metadata.
+            // A proxy could read the key, or respond with its own instance's metadata.
             builder = builder.no_proxy().tls_certs_only([]);
         }
         let fix = "install the system's root certificates, or set SSL_CERT_FILE";
@@ -98,12 +99,12 @@ impl Http {
         Ok(Self { client, access: access.clone(), body_max, pause_max, next, queue: tokio::sync::Mutex::new(()) })
     }
 
-    /// Empty where no file is named.
+    /// Reads the key. Empty if no key file is configured.
     pub(crate) fn key(&self) -> Result<String, Trouble> {
         self.access.key_file.as_deref().map_or(Ok(String::new()), secret::read)
     }
 
-    /// Waits for its turn first, so that what is signed afterwards is not old when it leaves.
+    /// Waits for the rate limiter before building the request, so that its signature is fresh when sent.
     pub(crate) async fn request(&self, method: Method, url: Url) -> RequestBuilder {
         let _turn = self.queue.lock().await;
         loop {
@@ -119,7 +120,7 @@ impl Http {
         }
     }
 
-    /// With the tenant of Cortex and Thanos, and `user:password` or a bearer token.
+    /// Builds a request with the Cortex and Thanos tenant headers, and `user:password` or bearer authentication.
     pub(crate) async fn prometheus(&self, method: Method, url: Url) -> Result<RequestBuilder, Trouble> {
         let mut request = self.request(method, url).await;
         if let Some(tenant) = &self.access.tenant {
@@ -133,7 +134,7 @@ impl Http {
         })
     }
 
-    /// An answer of any status.
+    /// Sends the request and returns the response, whatever its status.
     pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Answer, Trouble> {
         let mut response = request.send().await.map_err(failed)?;
         let (status, came) = (response.status(), clock::now());
@@ -163,26 +164,26 @@ impl Answer {
         std::str::from_utf8(&self.body).unwrap_or_default().trim()
     }
 
-    /// Itself, if its status is a success and it is no web page.
+    /// Returns the response if its status is a success and it is not an HTML page.
     pub(crate) fn good(self) -> Result<Self, Trouble> {
         if self.status.is_success() {
             let start = format!("{:.14}", self.text()).to_ascii_lowercase();
             let page = start.starts_with("<!doctype html") || start.starts_with("<html");
             return if page { Err(malformed("the answer is a web page")) } else { Ok(self) };
         }
-        // AWS and Google say in the body what others say by the status.
+        // AWS and Google report in the body what other providers report by status.
         let names = |codes: &[&str]| codes.iter().any(|code| self.text().contains(code));
         let keys =
             ["UnrecognizedClient", "InvalidSignature", "AccessDenied", "ExpiredToken", "RequestExpired", "API_KEY_"];
         let (cause, fix) = match self.status.as_u16() {
             code if code == 429 || names(&["RequestLimitExceeded", "ThrottlingException"]) => {
-                (Cause::Throttled, "if it lasts, lower `requestsPerMinute` or raise `every`")
+                (Cause::Throttled, "if it persists, lower `requestsPerMinute` or raise `every`")
             }
             code if code == 401 || code == 403 || names(&keys) => {
-                (Cause::Key, "check the key in `keyFile`, and what it is allowed")
+                (Cause::Key, "check the key in `keyFile` and its permissions")
             }
             300..400 => (Cause::Refused, "no redirect is followed; write the final URL"),
-            500.. => (Cause::Server, "it is tried again; if it lasts, see the provider's status"),
+            500.. => (Cause::Server, "it will be retried; if it persists, see the provider's status"),
             _ => (Cause::Refused, "check the URL, and the names or the query that are sent"),
         };
         Err(cause.says(format!("the answer is {}", self.status), fix))
@@ -190,7 +191,7 @@ impl Answer {
 
     pub(crate) fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Trouble> {
         serde_json::from_slice(&self.body).map_err(|error| match error.to_string() {
-            // The one message of serde's that quotes nothing of the answer.
+            // The only serde message that quotes nothing from the response.
             text if text.starts_with("missing field") => malformed(format!("the answer has a {text}")),
             _ => malformed(format!("the answer is not the documented JSON at {}:{}", error.line(), error.column())),
         })

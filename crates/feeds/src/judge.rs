@@ -1,4 +1,4 @@
-//! From what a provider said to a reading: whether it can be true, of when it speaks, how long it is fresh. No IO.
+//! Turns a provider's value into a reading: checks plausibility and works out its timestamp and freshness. Does no I/O.
 
 use crate::decimal::{self, ONE};
 use crate::trace::Measure;
@@ -6,27 +6,27 @@ use crate::trouble::{Cause, Trouble};
 use std::ops::RangeInclusive;
 use tidegate_domain::{CarbonMethod, Millis, Reading, Wall};
 
-/// WattTime's present point may be the five minutes that are about to begin.
+/// How far ahead a value may be dated. WattTime's current point may be the five minutes about to begin.
 const EARLY: Millis = Millis(360_000);
 /// The longest notice that a provider gives: Azure's, of a termination.
 pub(crate) const NOTICE_MAX: Millis = Millis(900_000);
 
-/// One figure of an answer.
+/// One value from a provider's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Said {
     pub(crate) measure: Measure,
-    /// In twelve places of the trace's unit.
+    /// In the trace's unit, with twelve decimal places.
     pub(crate) value: i128,
     pub(crate) when: When,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum When {
-    /// It holds until it is changed, so each answer confirms it.
+    /// Valid until changed, so each response confirms it.
     Standing,
-    /// Of this moment by the provider's clock: saying it again makes it no younger.
+    /// Measured at this time by the provider's clock. Repeating it does not make it fresher.
     Of(Wall),
-    /// It will happen so much after the answer.
+    /// An event due this long after the response.
     In(Millis),
 }
 
@@ -46,36 +46,37 @@ impl Times {
         let fix = "look for a cache on the way and at the provider's status; if it is always so late, raise `freshFor`";
         Some(at + self.fresh_for)
             .filter(|until| *until > self.now)
-            .ok_or_else(|| Cause::Frozen.says(format!("the newest that it says is {} old", self.now - at), fix))
+            .ok_or_else(|| Cause::Frozen.says(format!("the newest value is {} old", self.now - at), fix))
     }
 }
 
-/// Bounds on the level alone. One on the step would refuse the spike that is the reason to look.
+/// Plausible range of a value. The rate of change is not limited, since that would reject the very spikes that matter.
 fn plausible(measure: Measure) -> (RangeInclusive<i128>, &'static str) {
     match measure {
         Measure::OnDemand | Measure::Spot => (ONE / 10_000..=1000 * ONE, " $/h"),
-        // Building a plant emits; running it need not, and curtailed wind answers a kWh more for nothing.
+        // Lifecycle intensity is never zero, because building a plant emits. Direct and marginal intensity can be, as
+        // with curtailed wind.
         Measure::Carbon(CarbonMethod::AverageLifecycle) => (ONE..=2000 * ONE, " g/kWh"),
         Measure::Carbon(_) => (0..=2000 * ONE, " g/kWh"),
         Measure::Demand | Measure::Available | Measure::Eviction => (0..=1_000_000_000 * ONE, ""),
     }
 }
 
-/// The memory of one subject.
+/// Validation state for one subject.
 #[derive(Debug, Default)]
 pub(crate) struct Judge {
-    /// The last dated figure and its moment by our clock, which a revision keeps though the measured skew wavers.
+    /// The last dated value and its time by our clock. A revision keeps that time even if the measured skew drifts.
     last: Option<(Said, Wall)>,
 }
 
 impl Judge {
-    /// The reading, and whether it revises one.
+    /// Returns the reading, and whether it revises an earlier one.
     pub(crate) fn reading(&mut self, subject: &str, said: Said, times: &Times) -> Result<(Reading, bool), Trouble> {
         let (range, unit) = plausible(said.measure);
         let refuse = |why: &str| {
             let what = format!("{} of {}{unit} {why}", said.measure.word(), decimal::show(said.value));
             Cause::Implausible
-                .says(what, "the last good figure stands while it is fresh; if it lasts, ask the provider")
+                .says(what, "the last good value is used while it is fresh; if this persists, contact the provider")
         };
         let fact = said.measure.fact(subject, said.value).filter(|_| range.contains(&said.value));
         let fact = fact.ok_or_else(|| refuse("cannot be true"))?;

@@ -1,8 +1,8 @@
-//! The kinds of feed, and what each takes where the file says nothing.
+//! Feed kinds and their default settings.
 
 use std::time::Duration;
 
-/// Whose API a feed speaks.
+/// The provider API that a feed polls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// EC2 `DescribeSpotPriceHistory`: spot prices.
@@ -25,11 +25,11 @@ pub enum Kind {
     GcpNotices,
     /// A Prometheus query: requests a second.
     PrometheusDemand,
-    /// A Prometheus query: above zero while spot machines are to be had.
+    /// A Prometheus query: above zero while spot instances are available.
     PrometheusAvailability,
 }
 
-/// What a kind takes by default.
+/// Default settings of a feed kind.
 pub(crate) struct Usual {
     pub(crate) url: Option<&'static str>,
     pub(crate) every: Duration,
@@ -39,7 +39,7 @@ pub(crate) struct Usual {
 }
 
 impl Kind {
-    /// Every one.
+    /// All kinds.
     pub const ALL: [Self; 11] = [
         Self::AwsSpot,
         Self::AwsOnDemand,
@@ -54,7 +54,7 @@ impl Kind {
         Self::PrometheusAvailability,
     ];
 
-    /// As the file writes it.
+    /// The kind's name in the settings file.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -78,7 +78,7 @@ impl Kind {
         Self::ALL.into_iter().find(|kind| kind.word() == word)
     }
 
-    /// Whether it tells of evictions.
+    /// Whether the feed reports eviction notices.
     #[must_use]
     pub fn is_notices(self) -> bool {
         matches!(self, Self::AwsNotices | Self::AzureNotices | Self::GcpNotices)
@@ -122,7 +122,7 @@ impl Kind {
         }
     }
 
-    /// What it tells of a subject; two feeds that told the same would take turns.
+    /// What the kind reports about a subject. Two feeds reporting the same thing would overwrite each other.
     pub(crate) fn tells(self) -> &'static [&'static str] {
         match self {
             Self::AwsSpot => &["the spot price"],

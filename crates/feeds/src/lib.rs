@@ -1,7 +1,9 @@
-//! What the world says of prices, carbon, demand and evictions, and the history of it (`docs/signals.md`).
+//! External feeds of prices, carbon intensity, demand and eviction notices, and their history
+//! (`docs/reference/feeds.md`).
 //!
-//! [`Settings::load`] reads a server's file, [`Feeds::start`] polls what it declares, [`History`] keeps readings and cost
-//! records. [`fake::FakeFeeds`] stands in for every provider. Nothing here decides: the kernel judges each reading again.
+//! [`Settings::load`] reads a server's settings file, [`Feeds::start`] polls the feeds it declares, and [`History`]
+//! stores readings and cost records. [`fake::FakeFeeds`] imitates every provider. This crate makes no decisions; the
+//! planner validates each reading again.
 
 mod clock;
 mod decimal;

@@ -1,4 +1,5 @@
-//! Keys. They are read from their file at each use, so a rotation needs no signal, and no type that holds one is `Debug`.
+//! API keys. They are read from their file on each use, so rotation needs no reload. No type that holds one implements
+//! `Debug`.
 
 use crate::trouble::{Cause, Trouble};
 use reqwest::header::HeaderValue;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidegate_domain::{CarbonMethod, Name, RegionName};
 
-/// A checked file of the kind `Signals`. The default has no feed, and its history on disk.
+/// A validated settings file of kind `Signals`. The default has no feeds and keeps history on disk.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// For [`Feeds::start`](crate::Feeds::start).
@@ -21,7 +21,7 @@ pub struct Settings {
     pub history: HistorySettings,
 }
 
-/// One checked feed.
+/// Validated settings of one feed.
 #[derive(Debug, Clone)]
 pub struct Feed {
     pub(crate) name: String,
@@ -33,15 +33,15 @@ pub struct Feed {
     pub(crate) subjects: Vec<Subject>,
 }
 
-/// What a feed is asked about. What its kind does not take is empty.
+/// One thing that a feed polls for. Fields that its kind does not use are empty.
 #[derive(Debug, Clone)]
 pub(crate) struct Subject {
     /// As a trace writes it: a region, an endpoint, or `service/class@group`.
     pub(crate) name: String,
     pub(crate) url: Url,
-    /// What the provider knows it by: its region, its grid, or a query.
+    /// The provider's identifier for it: a region, a grid or a query.
     pub(crate) theirs: String,
-    /// A machine type, or how its SKUs begin.
+    /// An instance type, or the prefix of its SKU descriptions.
     pub(crate) machine: String,
     pub(crate) zones: Vec<String>,
     /// Thousandths of cores and of GiB.
@@ -74,7 +74,7 @@ impl Default for HistorySettings {
     }
 }
 
-/// Every fault that was found, each as `FILE:LINE: FIELD: what: fix`.
+/// All errors found, each as `FILE:LINE: FIELD: what: fix`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettingsError(pub Vec<String>);
 impl fmt::Display for SettingsError {
@@ -85,18 +85,18 @@ impl fmt::Display for SettingsError {
 impl std::error::Error for SettingsError {}
 
 impl Settings {
-    /// Reads a file; paths in it count from its directory.
+    /// Reads a settings file. Paths in it are relative to its directory.
     ///
     /// # Errors
-    /// It cannot be read, has faults, or names a key's file that is missing or open to others.
+    /// The file cannot be read, is invalid, or names a key file that is missing or readable by others.
     pub fn load(file: &Path) -> Result<Self, SettingsError> {
         let refuse = |what: String| SettingsError(vec![format!("{}:{what}", file.display())]);
         let text =
             std::fs::read_to_string(file).map_err(|e| refuse(format!(" {e}: name a file of the kind Signals")))?;
-        // Without the snippet: the refused line may hold a key that somebody wrote in.
+        // Omit the snippet, because the offending line may contain a key.
         let raw: RawFile = serde_saphyr::from_str(&text).map_err(|error| {
             let error = error.without_snippet();
-            refuse(format!("{}: {error}: docs/signals.md lists every key", error.location().map_or(1, |l| l.line())))
+            refuse(format!("{}: {error}: docs/reference/feeds.md lists every key", error.location().map_or(1, |l| l.line())))
         })?;
         let mut check = Check { file, within: String::new(), faults: Vec::new(), told: BTreeMap::new() };
         let settings = check.all(&raw);
@@ -105,10 +105,11 @@ impl Settings {
 }
 
 impl Feed {
-    /// The notices of one machine without a file, for a watcher on it. No `url`: the link-local metadata service.
+    /// A feed of one instance's eviction notices, for a watcher on that instance; needs no settings file. Without `url`
+    /// it uses the link-local metadata service.
     ///
     /// # Errors
-    /// `kind` tells of no evictions, or `endpoint` or `url` is none.
+    /// `kind` does not report evictions, or `endpoint` or `url` is invalid.
     pub fn notices(kind: Kind, endpoint: &str, url: Option<&str>) -> Result<Self, SettingsError> {
         let refuse = |field: &str, what: String| SettingsError(vec![format!("{field}: {what}")]);
         if !kind.is_notices() {
@@ -134,7 +135,7 @@ impl Feed {
         })
     }
 
-    /// How it counts carbon, if it does: a fleet that counts otherwise believes none of it.
+    /// The feed's carbon accounting method, if any. A fleet that uses another method rejects all its readings.
     #[must_use]
     pub fn carbon_method(&self) -> Option<CarbonMethod> {
         match self.kind {
@@ -241,7 +242,7 @@ struct Check<'a> {
     /// The path of keys to what is being checked.
     within: String,
     faults: Vec<String>,
-    /// In which line what is told of whom.
+    /// The line that declares each (subject, measure), for detecting duplicates.
     told: BTreeMap<(String, &'static str), u64>,
 }
 
@@ -303,7 +304,7 @@ impl Check<'_> {
                 }
                 feed.subjects.push(made);
             }
-            // Machines have a limit each, and Google's catalog is one list.
+            // Each instance has its own rate limit, and Google's catalog is a single list.
             let asks = if feed.kind.is_notices() || feed.kind == Kind::GcpPrices { 1 } else { feed.subjects.len() };
             let round = Duration::from_secs(60 * asks as u64) / feed.access.per_minute;
             if round > feed.fresh_for {
@@ -321,7 +322,7 @@ impl Check<'_> {
     fn feed(&mut self, raw: &RawFeed) -> Option<Feed> {
         let kinds = Kind::ALL.map(Kind::word).join(", ");
         let kind =
-            self.take(&raw.kind, "kind", |t| Kind::named(t).ok_or(format!("`{t}` is none: take one of {kinds}")))?;
+            self.take(&raw.kind, "kind", |t| Kind::named(t).ok_or(format!("`{t}` is not a feed kind: use one of {kinds}")))?;
         let usual = kind.usual();
         for (text, field, may, must) in [
             (&raw.key_file, "keyFile", kind.takes_key(), kind.takes_key() && !kind.is_prometheus()),
@@ -336,7 +337,7 @@ impl Check<'_> {
             }
         }
         if raw.subjects.is_empty() {
-            self.fault(&raw.kind, "subjects", "nothing is asked: add one, or remove the feed");
+            self.fault(&raw.kind, "subjects", "the list is empty: add one, or remove the feed");
         }
         let every = self.take(&raw.every, "every", span).unwrap_or(usual.every);
         let fresh_for = self.take(&raw.fresh_for, "freshFor", span).unwrap_or(usual.fresh_for);
@@ -385,7 +386,7 @@ impl Check<'_> {
         let name = self.take(&raw.endpoint, "endpoint", word).or(demand).or(region.map(|name| name.to_string()))?;
         for what in kind.tells() {
             if let Some(line) = self.told.insert((name.clone(), what), at.referenced.line()) {
-                self.fault(at, must[0], &format!("line {line} tells {what} of {name} already: keep one"));
+                self.fault(at, must[0], &format!("line {line} already provides {what} of {name}: keep one"));
             }
         }
         let url = match own {
@@ -426,7 +427,7 @@ fn name(text: &str) -> Result<String, String> {
     Name::new(text).map(|_| text.to_owned()).map_err(|e| e.to_string())
 }
 
-/// What can stand in a filter, a header and a line of CSV as it is.
+/// Accepts text that needs no escaping in a filter, a header or a CSV line.
 fn word(text: &str) -> Result<String, String> {
     let plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@[]".contains(c));
     plain.then(|| text.to_owned()).ok_or(format!("`{text}` is not one word: use letters, digits and -_./:@[]"))
@@ -454,7 +455,7 @@ fn size(text: &str) -> Result<u64, String> {
     bytes.ok_or(format!("`{text}` is no size: write it as 512MiB or 4GiB"))
 }
 
-/// A refused URL is not quoted: it may hold a key.
+/// A rejected URL is not quoted in the error, because it may contain a key.
 fn address(text: &str, with_key: bool) -> Result<Url, String> {
     let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or("this is no URL: write it as https://host/path")?;

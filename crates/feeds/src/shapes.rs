@@ -1,4 +1,4 @@
-//! Each provider's requests and answers, and what they share.
+//! Request and response formats of each provider, and the code they share.
 
 mod aws;
 mod azure;
@@ -21,16 +21,16 @@ use std::time::Duration;
 use tidegate_domain::{Millis, Wall};
 use tokio::time::Instant;
 
-/// Of one poll. A list that does not end is not used in part.
+/// Maximum pages per poll. A longer list is discarded rather than used in part.
 const PAGES_MAX: usize = 50;
 
-/// What was said of one subject.
+/// Result of polling one subject.
 pub(crate) type Found = Result<Vec<Said>, Trouble>;
 
 /// What the pollers of one account share.
 pub(crate) struct Provider {
     http: Http,
-    /// What a login gave, and until when it is used.
+    /// The login token, and when to stop using it.
     session: tokio::sync::Mutex<Option<(String, Instant)>>,
 }
 
@@ -41,7 +41,7 @@ impl Provider {
         Ok(Self { http: Http::new(url, &feed.access, body_max, pause_max)?, session: tokio::sync::Mutex::new(None) })
     }
 
-    /// The standing token, or one from `login`. WattTime's last 30 minutes.
+    /// Returns the cached token, or a new one from `login`. WattTime's tokens last 30 minutes.
     async fn token(&self, login: impl Future<Output = Result<String, Trouble>>) -> Result<String, Trouble> {
         let mut session = self.session.lock().await;
         match &*session {
@@ -51,13 +51,13 @@ impl Provider {
     }
 }
 
-/// One poller's side of the talk.
+/// One poller's client for a provider.
 pub(crate) struct Caller {
     provider: Arc<Provider>,
     clock: TheirClock,
     /// When the oldest answer of this poll was made.
     made: Wall,
-    /// Milliseconds by which the last refusal was dated ahead: AWS refuses what is signed by a wrong clock.
+    /// Clock skew seen in the last 4xx response, in milliseconds. AWS rejects requests signed with a wrong time.
     refused_ahead: i64,
 }
 
@@ -136,7 +136,7 @@ fn expect(field: &str, is: &str, wanted: &str) -> Result<(), Trouble> {
     }
 }
 
-/// The prices that are listed; a machine need not be sold in both ways, but in one.
+/// The listed prices. An instance type must have at least one of the two.
 fn listed(subject: &Subject, on_demand: Option<i128>, spot: Option<i128>) -> Found {
     if on_demand.or(spot).is_none() {
         let what = format!("no price of {} is listed in {}", subject.machine, subject.theirs);

@@ -29,7 +29,7 @@ impl<'a> Credentials<'a> {
     }
 }
 
-/// What is signed.
+/// The parts of a request that are signed.
 pub(crate) struct Signed<'a> {
     pub(crate) method: &'a str,
     pub(crate) path: &'a str,

@@ -1,4 +1,4 @@
-//! Readings as rows: of a trace, of the ring, and of series in Prometheus.
+//! Converts readings to and from rows, for traces, the on-disk ring and Prometheus series.
 
 use crate::decimal::{self, MILLI, ONE};
 use std::io::{self, Write};
@@ -35,7 +35,7 @@ impl Measure {
         others.into_iter().chain(carbon.map(Self::Carbon)).find(|measure| measure.word() == word)
     }
 
-    /// `value` is in twelve places of the trace's unit.
+    /// `value` is in the trace's unit, with twelve decimal places.
     pub(crate) fn fact(self, subject: &str, value: i128) -> Option<Fact> {
         let signal = match self {
             Self::OnDemand => Signal::OnDemand(PicoDollars(value)),
@@ -62,7 +62,7 @@ impl Measure {
     }
 }
 
-/// No name of a fleet holds what would end a cell; one that a caller made up must not forge a row.
+/// Replaces CSV delimiters. Fleet names never contain them, but a caller-supplied name must not be able to forge a row.
 pub(crate) fn cell(text: &str) -> String {
     text.replace([',', '"', '\n', '\r'], "_")
 }
@@ -92,10 +92,11 @@ pub(crate) fn from_row(row: &str) -> Option<Reading> {
     Some(Reading { fact, at: time(at)?, available_at: time(available_at)?, fresh_until: time(fresh_until)? })
 }
 
-/// Writes the `readings.csv` of a backtest, in the order given: dollars an hour, g/kWh, requests a second, all exact.
+/// Writes a backtest's `readings.csv` in the given order, with exact values in dollars per hour, g/kWh and requests per
+/// second.
 ///
 /// # Errors
-/// Those of `out`.
+/// I/O errors from `out`.
 pub fn write_trace(mut out: impl Write, readings: &[Reading]) -> io::Result<()> {
     writeln!(out, "at_ms,available_at_ms,fresh_until_ms,subject,signal,value")?;
     readings.iter().try_for_each(|reading| writeln!(out, "{}", row(reading)))?;

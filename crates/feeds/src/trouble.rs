@@ -1,31 +1,31 @@
-//! What went wrong, and what would mend it.
+//! Errors from feeds and history, each with a hint for fixing it.
 
 use std::fmt;
 
-/// The sort of a [`Trouble`].
+/// The category of a [`Trouble`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
     /// The key's file cannot be used, or the provider refuses the key.
     Key,
     /// No connection.
     Unreachable,
-    /// No whole answer in time.
+    /// No complete response in time.
     Slow,
-    /// Asked too often.
+    /// Rate limited.
     Throttled,
-    /// A fault of the provider's: 5xx.
+    /// A server error at the provider: 5xx.
     Server,
-    /// The request is refused or redirected; the same again will be too.
+    /// The request was rejected or redirected; retrying will not help.
     Refused,
     /// Cut off, too long, or not of the documented shape.
     Malformed,
-    /// A good answer without the figure.
+    /// A valid response that lacks the value.
     Missing,
-    /// A figure that cannot be true, or in another unit.
+    /// A value that is out of range or in another unit.
     Implausible,
-    /// A figure that is stale when it comes.
+    /// A value that is already stale on arrival.
     Frozen,
-    /// The history's directory.
+    /// An error with the history directory.
     Disk,
 }
 
@@ -53,14 +53,14 @@ impl Cause {
     }
 }
 
-/// A failure in words. It quotes neither a key nor an answer, which may repeat one.
+/// A feed or history error. It never quotes a key, or a response, which might echo one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trouble {
-    /// Its sort.
+    /// The category.
     pub cause: Cause,
     /// What happened.
     pub what: String,
-    /// What would mend it.
+    /// How to fix it.
     pub fix: String,
 }
 
@@ -72,10 +72,10 @@ impl fmt::Display for Trouble {
 impl std::error::Error for Trouble {}
 
 pub(crate) fn malformed(what: impl Into<String>) -> Trouble {
-    Cause::Malformed.says(what, "if it lasts, check the URL and any proxy on the way")
+    Cause::Malformed.says(what, "if it persists, check the URL and any proxy on the way")
 }
 
-/// What is locked here is counters and caches: a panic elsewhere leaves them usable.
+/// Ignores poisoning: these locks guard counters and caches, which stay usable after a panic.
 pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -1,31 +1,32 @@
-//! The flags that name certificates, and the reading of their files. Refuses a key that others can read.
+//! The TLS flags, and reading of the files that they name. A key that others can read is rejected.
 
 use crate::Fault;
 use crate::who::{Mapped, Part};
 use std::path::{Path, PathBuf};
 use tidegate_process::secret;
 
-/// What a program speaks TLS with. All files are PEM, and are read again when they change.
+/// A program's TLS files. All are PEM, and are reloaded when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
-// Other flags of a program may have come from another `Access`.
+// Needs its own group id, because a program may flatten another struct of the same name.
 #[group(id = "tls")]
 pub struct Access {
-    /// This program's certificate, and its key unless --tls-key names another file: it speaks TLS with the other parts.
-    /// Mode 0600. Read again when it changes.
+    /// This program's certificate for mutual TLS with other components, including its key unless --tls-key is given.
+    /// Mode 0600. Reloaded when it changes.
     #[arg(long, value_name = "FILE", env = "TIDEGATE_TLS_CERT")]
     pub tls_cert: Option<PathBuf>,
     /// The certificate's key, mode 0600, where it has a file of its own.
     #[arg(long, value_name = "FILE", env = "TIDEGATE_TLS_KEY")]
     pub tls_key: Option<PathBuf>,
-    /// Certificates of the authorities that are trusted to say who a part is.
+    /// CA certificates trusted to identify components.
     #[arg(long, value_name = "FILE", env = "TIDEGATE_TLS_CA")]
     pub tls_ca: Option<PathBuf>,
-    /// Whose a SPIFFE id of another PKI is; a `*` at its end stands for any text. Repeat it, or divide by commas.
+    /// Maps a SPIFFE id from another PKI to a role. A trailing `*` matches any text. Repeat the flag, or separate with
+    /// commas.
     #[arg(long, value_name = "PART[/NAME]=ID", env = "TIDEGATE_TLS_ROLE", value_delimiter = ',')]
     pub tls_role: Vec<Mapped>,
 }
 
-/// What the files held at one moment.
+/// The files' contents at one moment.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Files {
     /// Certificates and key, as text.
@@ -34,7 +35,7 @@ pub(crate) struct Files {
 }
 
 impl Access {
-    /// Whether any certificate is named.
+    /// Whether any TLS file is configured.
     #[must_use]
     pub fn is_given(&self) -> bool {
         self.tls_cert.is_some() || self.tls_key.is_some() || self.tls_ca.is_some()
@@ -45,12 +46,12 @@ impl Access {
         self.tls_key.as_deref().or(self.tls_cert.as_deref())
     }
 
-    /// The certificate's file, for people.
+    /// The certificate's path, for messages.
     pub(crate) fn shown(&self) -> String {
         self.tls_cert.as_ref().map_or_else(String::new, |file| file.display().to_string())
     }
 
-    /// Refuses flags that cannot be meant together. A `part` shows a certificate; anybody else may be without.
+    /// Rejects inconsistent flags. A program with a role (`part`) must have a certificate. Others may omit it.
     pub(crate) fn check(&self, part: Option<Part>) -> Result<(), Fault> {
         if self.tls_cert.is_none() && (self.tls_key.is_some() || part.is_some()) {
             let makes = |part: Part| format!("{} makes one", part.issued_by());
@@ -58,7 +59,7 @@ impl Access {
             return Err(Fault(format!("--tls-cert is missing: {mend}")));
         }
         if self.tls_ca.is_none() {
-            return Err(Fault::new("--tls-ca is missing: whom to trust; `tidegate pki init` writes such a `ca.pem`"));
+            return Err(Fault::new("--tls-ca is missing: it names the CAs to trust; `tidegate pki init` writes such a `ca.pem`"));
         }
         Ok(())
     }

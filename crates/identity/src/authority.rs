@@ -1,7 +1,8 @@
-//! An authority for people without a PKI: a directory with its certificate, its key, and what it issued.
+//! A built-in CA for operators without a PKI: a directory with its certificate, its key, and the certificates that it
+//! issued.
 //!
-//! Owns what is in the certificates and how long they last. Never replaces a file but by [`Authority::renew`] and the
-//! steps of [`Change`], and then whole, by rename. The time is handed in.
+//! Only [`Authority::renew`] and the steps of [`Change`] replace files, and they do so atomically. The caller supplies
+//! the time.
 
 use crate::certificate::day;
 use crate::who::{Roles, domain_of};
@@ -21,39 +22,38 @@ use std::path::{Path, PathBuf};
 use tidegate_process::secret;
 use time::OffsetDateTime;
 
-/// The certificates of the authority: every part gets this file.
+/// The CA certificates. Every component gets this file.
 pub const CA: &str = "ca.pem";
-/// The key that signs. Whoever has it can be any part.
+/// The signing key. Its holder can impersonate any component.
 pub const CA_KEY: &str = "ca.key";
-/// The key of an authority that is trusted already and does not sign yet.
+/// The key of a new CA that is already trusted but does not sign yet.
 const NEXT_KEY: &str = "ca-next.key";
-/// How long an authority lasts, in days.
+/// A CA's validity in days.
 pub const AUTHORITY_DAYS: u32 = 3_650;
-/// How long a part's certificate lasts, in days.
+/// A component certificate's validity in days.
 pub const DAYS: u32 = 365;
 const DAY: i64 = 86_400;
-/// Clocks may differ by so many seconds.
+/// Allowed clock skew in seconds.
 const SKEW: i64 = 3_600;
 
-/// The three steps from one authority to the next. Every part has to have the `ca.pem` of one step before the next is
-/// taken.
+/// The three steps of a CA rotation. Every component must have each step's `ca.pem` before the next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// A new authority is trusted beside the old one, which still signs.
+    /// Trust a new CA alongside the old one, which still signs.
     Add,
-    /// The new one signs; both are trusted.
+    /// Sign with the new CA. Both are trusted.
     Use,
-    /// The old one is trusted no more.
+    /// Stop trusting the old CA.
     Drop,
 }
 
-/// What the authority's directory holds.
+/// A CA loaded from its directory.
 #[derive(Debug)]
 pub struct Authority {
     dir: PathBuf,
     domain: String,
     issuer: Issuer<'static, KeyPair>,
-    /// All that are trusted, with their lines; the one that signs is the first.
+    /// All trusted CA certificates with their PEM text. The signing one is first.
     trusted: Vec<(String, Certificate)>,
 }
 
@@ -61,11 +61,11 @@ fn fault(what: &str) -> impl Fn(rcgen::Error) -> Fault + '_ {
     move |error| Fault(format!("{what}: {error}"))
 }
 
-/// Writes a file whole or not at all.
+/// Writes a file atomically.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), Fault> {
     let draft = path.with_extension("part");
     let written = || -> std::io::Result<()> {
-        // One that was left there has whatever mode it has.
+        // Remove a leftover draft, which could have any mode.
         match fs::remove_file(&draft) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
@@ -79,15 +79,15 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), Fault> {
 }
 
 fn at(seconds: i64) -> Result<OffsetDateTime, Fault> {
-    OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| Fault::new("so many days lead out of the calendar"))
+    OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| Fault::new("the number of days is out of range"))
 }
 
-/// A new authority's key and certificate.
+/// Generates a new CA's key and certificate.
 fn new_authority(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), Fault> {
     let failed = fault("no authority could be made");
     let key = KeyPair::generate().map_err(&failed)?;
     let mut params = CertificateParams::default();
-    // Two authorities of one domain must not have one name: who verifies looks for the signer by it.
+    // Two CAs of one domain need different names, because verifiers look up the issuer by name.
     let mark: String = key.public_key_raw().iter().rev().take(3).map(|b| format!("{b:02x}")).collect();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, format!("Tidegate authority {domain} {} {mark}", day(now)));
@@ -103,17 +103,17 @@ fn text(text: &str) -> Result<Ia5String, Fault> {
     Ia5String::try_from(text).map_err(|_| Fault(format!("`{text}` has a letter that a certificate cannot hold")))
 }
 
-/// The certificates of a PEM text, each with its own lines.
+/// Splits a PEM text into certificates, each with its own text.
 fn each(text: &str) -> Result<Vec<(String, CertificateDer<'static>)>, rustls::pki_types::pem::Error> {
     let whole = text.split_inclusive("-----END CERTIFICATE-----").filter(|part| !part.trim().is_empty());
     whole.map(|part| Ok((format!("{}\n", part.trim()), CertificateDer::from_pem_slice(part.as_bytes())?))).collect()
 }
 
 impl Authority {
-    /// Makes a new authority in `dir`, for ids of the trust domain `domain`. `now` is in seconds since 1970.
+    /// Creates a CA in `dir` for the trust domain `domain`. `now` is in seconds since 1970.
     ///
     /// # Errors
-    /// [`Fault`] when one is there already, or the files cannot be written.
+    /// [`Fault`] when one already exists, or the files cannot be written.
     pub fn init(dir: &Path, domain: &str, now: i64, days: u32) -> Result<Self, Fault> {
         if !is_domain(domain) {
             return Err(Fault(format!("`{domain}` is no trust domain: lower-case letters, digits, `-`, `_`, `.`")));
@@ -137,10 +137,10 @@ impl Authority {
         Self::open(dir)
     }
 
-    /// The authority in `dir`.
+    /// Opens the CA in `dir`.
     ///
     /// # Errors
-    /// [`Fault`] when there is none, or its files do not belong together.
+    /// [`Fault`] when there is none, or its files do not match.
     pub fn open(dir: &Path) -> Result<Self, Fault> {
         let (ca, key_file) = (dir.join(CA), dir.join(CA_KEY));
         if !ca.exists() {
@@ -168,13 +168,13 @@ impl Authority {
         &self.domain
     }
 
-    /// The certificate that signs.
+    /// The signing CA's certificate.
     #[must_use]
     pub fn signs(&self) -> &Certificate {
         &self.trusted[0].1
     }
 
-    /// Whether a certificate ends because its authority does.
+    /// Whether a certificate's validity was capped by its CA's expiry.
     #[must_use]
     pub fn is_cut_short(&self, seen: &Certificate) -> bool {
         self.trusted.iter().any(|(_, authority)| authority.ends == seen.ends)
@@ -183,7 +183,7 @@ impl Authority {
     /// Writes a new certificate and its key into the new file `out`, mode 0600.
     ///
     /// # Errors
-    /// [`Fault`] when the file is there already, a host cannot be in a certificate, or the authority has ended.
+    /// [`Fault`] when the file already exists, a host is invalid, or the CA has expired.
     pub fn issue(&self, who: &Who, hosts: &[String], now: i64, days: u32, out: &Path) -> Result<Certificate, Fault> {
         if out.exists() {
             let mend = format!(
@@ -195,12 +195,11 @@ impl Authority {
         self.sign(&who.id(&self.domain), hosts, now, i64::from(days) * DAY, out)
     }
 
-    /// Puts a new key and certificate in the place of those in `file`: same id, same hosts, and as long a life unless
-    /// `days` says another, or the one before was cut short by the end of its authority.
+    /// Replaces the key and certificate in `file`, keeping the id and hosts. The validity stays the same, unless `days`
+    /// is given or it was capped by the CA's expiry.
     ///
     /// # Errors
-    /// [`Fault`] when `file` holds no certificate of this trust domain, or the authority has ended. Nothing is changed
-    /// then.
+    /// [`Fault`] when `file` holds no certificate of this trust domain, or the CA has expired. Nothing is changed then.
     pub fn renew(&self, file: &Path, now: i64, days: Option<u32>) -> Result<Certificate, Fault> {
         let old = issued(file)?;
         let id = old.id().filter(|id| domain_of(id) == Some(&self.domain));
@@ -214,7 +213,7 @@ impl Authority {
         })?;
         let lasts = match days {
             Some(days) => i64::from(days) * DAY,
-            // A new authority's are not as short as what the old one could still give.
+            // A validity capped by the old CA's expiry must not carry over.
             None if self.is_cut_short(&old) => i64::from(DAYS) * DAY,
             None => old.ends - old.begins - SKEW,
         };
@@ -242,12 +241,12 @@ impl Authority {
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // Servers call each other, and so do agents; nobody else is called.
+        // Only servers and agents accept connections.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if Roles::default().of(id).is_some_and(|who| who.part.is_called()) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        // None outlives who vouches for it.
+        // A certificate never outlives its CA.
         let ends = (now + lasts).min(last);
         (params.not_before, params.not_after) = (at(now - SKEW)?, at(ends)?);
         let certificate = params.signed_by(&key, &self.issuer).map_err(&failed)?;
@@ -255,7 +254,7 @@ impl Authority {
         Certificate::read(certificate.der()).ok_or_else(|| Fault::new("the new certificate cannot be read"))
     }
 
-    /// Certificates that were issued into the authority's directory, by file name.
+    /// Returns the certificates issued into the CA's directory, sorted by file name.
     #[must_use]
     pub fn issued(&self) -> Vec<(PathBuf, Certificate)> {
         let files = fs::read_dir(&self.dir).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
@@ -269,10 +268,10 @@ impl Authority {
         self.trusted.iter().map(|(lines, _)| lines.as_str()).collect()
     }
 
-    /// Takes one step towards a new authority, and says who signs now.
+    /// Performs one step of a CA rotation and returns the updated CA.
     ///
     /// # Errors
-    /// [`Fault`] when it is not this step's turn: says which one is. Nothing is changed then.
+    /// [`Fault`] when another step is due, which the message names. Nothing is changed then.
     pub fn change(&self, step: Change, now: i64) -> Result<Self, Fault> {
         let next = self.dir.join(NEXT_KEY);
         let due = match (next.exists(), self.trusted.len()) {
@@ -297,7 +296,7 @@ impl Authority {
         match step {
             Change::Add => {
                 let (key, certificate) = new_authority(&self.domain, now, AUTHORITY_DAYS)?;
-                // The key first: trust in an authority whose key is lost would be a step without a way on.
+                // Write the key first, because trusting a CA whose key is lost would leave the rotation stuck.
                 write(&next, &key.serialize_pem(), 0o600)?;
                 write(&self.dir.join(CA), &format!("{}{certificate}", self.lines()), 0o644)?;
             }

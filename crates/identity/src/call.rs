@@ -1,4 +1,4 @@
-//! The calling end of gRPC, and the rule for plain text. What TLS says in codes is said here in words.
+//! gRPC client connections, the rule for when plaintext is allowed, and explanations of TLS errors.
 
 use crate::verify::told;
 use crate::{Fault, Identity, Part};
@@ -7,11 +7,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Uri};
 
-/// What a server answers to plain text where it speaks TLS; clients find it in their error.
+/// The reply to plaintext on a TLS port. Clients see it in their error.
 pub(crate) const TLS_HERE: &str =
     "this port speaks TLS: say https:// and name certificates with --tls-cert and --tls-ca";
 
-/// Words of the TLS library, and what they mean between our parts. The names are those of RFC 8446, section 6.
+/// Fragments of TLS library errors, and what they mean between Tidegate components. Alert names are from RFC 8446,
+/// section 6.
 const MEANINGS: [(&str, &str); 9] = [
     ("InvalidContentType", "there plain text is spoken: start the server with --tls-cert and --tls-ca, or say http://"),
     (
@@ -24,23 +25,23 @@ const MEANINGS: [(&str, &str); 9] = [
     ),
     (
         "alert: NoApplicationProtocol",
-        "another protocol is spoken there: people ask --api (8400), edges and probers --xds (8401)",
+        "that port speaks another protocol: operators use --api (8400), edges and probers use --xds (8401)",
     ),
     ("alert: DecryptError", "the server trusts another authority of the same name: both need the same --tls-ca"),
     ("alert: CertificateExpired", "this program's certificate has ended, or the server's clock is wrong"),
     ("alert: CertificateRequired", "the server wants a certificate: name one with --tls-cert"),
-    ("alert: AccessDenied", "this program's certificate names no part that the server knows: its log says more"),
+    ("alert: AccessDenied", "this program's certificate names no role that the server knows: see the server's log"),
     ("alert: UnsupportedCertificate", "this program's certificate is not made for calling servers"),
 ];
 
-/// `text` with what its codes mean, if it has one that is known here.
+/// Prefixes `text` with an explanation if it contains a known TLS error.
 #[must_use]
 pub fn explained(text: &str) -> String {
     let meaning = MEANINGS.iter().find(|(code, _)| text.contains(code));
     meaning.map_or_else(|| text.to_owned(), |(_, meaning)| format!("{meaning} ({text})"))
 }
 
-/// An error and all that it came from.
+/// Formats an error with all its causes.
 #[must_use]
 pub fn whole(error: &dyn Error) -> String {
     let (mut text, mut source) = (error.to_string(), error.source());
@@ -51,15 +52,15 @@ pub fn whole(error: &dyn Error) -> String {
     text
 }
 
-/// A new channel to the server at `endpoint`; where its address begins with `https://`, by the certificates as they stand now.
+/// Opens a channel to the server at `endpoint`. An `https://` address uses the current certificates.
 ///
 /// # Errors
-/// Why there is none, for people. The next attempt may succeed.
+/// A message for the operator. The next attempt may succeed.
 pub async fn connect(endpoint: Endpoint, identity: Option<&Identity>) -> Result<Channel, String> {
     connect_to(Part::Server, endpoint, identity).await
 }
 
-/// The same to a `part` that is called: a server or an agent.
+/// Like [`connect`], for a peer with the role `part`: a server or an agent.
 ///
 /// # Errors
 /// As [`connect`].
@@ -79,11 +80,11 @@ pub async fn connect_to(part: Part, endpoint: Endpoint, identity: Option<&Identi
     connected.map_err(|error| why.unwrap_or_else(|| explained(&whole(&error))))
 }
 
-/// The address of a server that may be called: by TLS where there are certificates, in plain text on this machine, or
-/// where that is `allowed`. `shown` names it to people, as in `--server http://10.0.0.1:8401`.
+/// Parses and checks a server address. TLS needs certificates, and plaintext is permitted only to this host or if
+/// `allowed`. `shown` names the address in errors, as in `--server http://10.0.0.1:8401`.
 ///
 /// # Errors
-/// [`Fault`] with the mend.
+/// [`Fault`] with a hint.
 pub fn may_call(shown: &str, url: &str, certified: bool, allowed: bool) -> Result<Uri, Fault> {
     let form = "write https://HOST:PORT, or http://HOST:PORT for plain text";
     let uri: Uri = url.parse().map_err(|e| Fault(format!("{shown}: {e}: {form}")))?;
@@ -94,18 +95,18 @@ pub fn may_call(shown: &str, url: &str, certified: bool, allowed: bool) -> Resul
         }
         Some("http") if is_near(url) => {}
         Some("http") => refuse_plain_text(&[shown.to_owned()], allowed)?,
-        _ => return Err(Fault(format!("{shown} does not say how to speak: {form}"))),
+        _ => return Err(Fault(format!("{shown} has no supported scheme: {form}"))),
     }
     Ok(uri)
 }
 
-/// Whether an address (`host:port`, or a URL) is on this machine by its literal, as who calls it reads it. A name may be
-/// anything tomorrow, so it is not; only `localhost` is.
+/// Whether an address (`host:port`, or a URL) is literally local. Host names other than `localhost` do not count,
+/// because they can resolve to anything.
 #[must_use]
 pub fn is_near(address: &str) -> bool {
     let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
     let authority = authority.split('/').next().unwrap_or_default();
-    // Nobody listens at the unspecified address: a call to it stays here.
+    // Connecting to the unspecified address reaches this host.
     let near = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
     if let Ok(at) = authority.parse::<SocketAddr>() {
         return near(at.ip());
@@ -114,10 +115,10 @@ pub fn is_near(address: &str) -> bool {
     host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(near)
 }
 
-/// Refuses plain text to or at these addresses, which others can reach, unless that is `allowed`.
+/// Rejects plaintext on these non-local addresses, unless `allowed`.
 ///
 /// # Errors
-/// [`Fault`] with the addresses and both ways out.
+/// [`Fault`] with the addresses and both remedies.
 pub fn refuse_plain_text(exposed: &[String], allowed: bool) -> Result<(), Fault> {
     if exposed.is_empty() {
         return Ok(());

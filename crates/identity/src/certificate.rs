@@ -1,4 +1,4 @@
-//! What a certificate says, for people and for roles. Whether it is true is judged elsewhere.
+//! Parses the certificate fields used for roles and messages. Verification happens elsewhere.
 
 use rustls::CertificateError as E;
 use std::net::IpAddr;
@@ -10,20 +10,20 @@ use x509_parser::extensions::GeneralName;
 pub struct Certificate {
     /// Its URIs; a SPIFFE certificate has exactly one.
     pub ids: Vec<String>,
-    /// Host names and IP addresses for which it stands.
+    /// Host names and IP addresses that it is valid for.
     pub hosts: Vec<String>,
-    /// First second of its time, since 1970.
+    /// Start of validity, in seconds since 1970.
     pub begins: i64,
-    /// Last second of its time, since 1970.
+    /// End of validity, in seconds since 1970.
     pub ends: i64,
-    /// Whom it calls its owner.
+    /// The subject's distinguished name.
     pub subject: String,
-    /// Who signed it, by its own word.
+    /// The issuer's distinguished name, unverified.
     pub issuer: String,
 }
 
 impl Certificate {
-    /// Reads DER; none where it is no certificate.
+    /// Parses DER. Returns `None` if it is not a certificate.
     #[must_use]
     pub fn read(der: &[u8]) -> Option<Self> {
         let (_, found) = x509_parser::parse_x509_certificate(der).ok()?;
@@ -47,7 +47,7 @@ impl Certificate {
         })
     }
 
-    /// Its SPIFFE id. With several it has none: the X.509-SVID standard, section 2.
+    /// Its SPIFFE id. A certificate with several URIs has none (X.509-SVID standard, section 2).
     #[must_use]
     pub fn id(&self) -> Option<&str> {
         match self.ids.as_slice() {
@@ -56,13 +56,13 @@ impl Certificate {
         }
     }
 
-    /// How it is called where people read of it.
+    /// The name to use in messages.
     #[must_use]
     pub fn called(&self) -> &str {
         self.id().unwrap_or(&self.subject)
     }
 
-    /// Why `error` refuses it, and the mend. `ca` is the file of the trusted authorities.
+    /// Explains why `error` rejects this certificate, with a hint. `ca` is the path of the trusted CA file.
     pub(crate) fn refused(&self, error: &rustls::Error, ca: &str) -> String {
         let rustls::Error::InvalidCertificate(error) = error else { return error.to_string() };
         let why = match error {
@@ -70,7 +70,7 @@ impl Certificate {
                 format!("it ended on {}: `tidegate pki rotate` renews it where it was made", day(self.ends))
             }
             E::NotValidYet | E::NotValidYetContext { .. } => {
-                format!("it begins on {} only: look at the clocks of both machines", day(self.begins))
+                format!("it is not valid until {}: check the clocks of both hosts", day(self.begins))
             }
             E::UnknownIssuer => format!("`{}` signed it, which is no authority in {ca}", self.issuer),
             E::BadSignature => format!("`{}` in {ca} did not sign it: another authority has that name", self.issuer),
@@ -88,9 +88,9 @@ fn ip(bytes: &[u8]) -> Option<IpAddr> {
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// `2026-12-24`, in UTC, of seconds since 1970.
+/// Formats seconds since 1970 as a UTC date, such as `2026-12-24`.
 #[must_use]
 pub fn day(seconds: i64) -> String {
     OffsetDateTime::from_unix_timestamp(seconds)
-        .map_or_else(|_| "a day out of reach".to_owned(), |at| at.date().to_string())
+        .map_or_else(|_| "a date out of range".to_owned(), |at| at.date().to_string())
 }

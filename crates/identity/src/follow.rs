@@ -1,6 +1,6 @@
-//! Secret files that may change while the program runs: looked at again and again, by what they hold.
+//! Reloads secret files at run time by polling their contents.
 //!
-//! What cannot be used changes nothing: what was taken before counts, and the log says so once.
+//! An unusable file changes nothing: the previous contents stay in effect, and the error is logged once.
 
 use crate::Fault;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use std::time::Duration;
 use tidegate_process::secret;
 use tokio::time::MissedTickBehavior;
 
-/// The files are looked at so often.
+/// Polling interval.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// Looks, on a thread that may block, again and again for as long as it is polled. It never ends. `at` is what the log calls the files.
+/// Runs `look` periodically on a blocking thread, forever. `at` names the files in the log.
 pub(crate) async fn again(at: &str, look: impl Fn() + Send + Sync + 'static) {
     let look = Arc::new(look);
     let mut looks = tokio::time::interval(LOOK);
@@ -21,21 +21,21 @@ pub(crate) async fn again(at: &str, look: impl Fn() + Send + Sync + 'static) {
         looks.tick().await;
         let this = Arc::clone(&look);
         if tokio::task::spawn_blocking(move || this()).await.is_err() {
-            tracing::error!("looking at {at} broke off; tried again");
+            tracing::error!("checking {at} failed; retrying");
         }
     }
 }
 
-/// What the last look found wrong.
+/// The error from the last poll.
 #[derive(Debug, Default)]
 pub(crate) struct Looked {
     pub(crate) fault: Option<Fault>,
-    /// It was found twice, and told: files that are being replaced are whole a moment later.
+    /// Whether the error was seen twice and logged. A single failure may be a file in mid-replacement.
     pub(crate) told: bool,
 }
 
 impl Looked {
-    /// Keeps what a look came to. A fault is given back when it is to be told.
+    /// Records a poll's result. Returns the error if it should be logged now.
     pub(crate) fn keep(&mut self, found: Result<(), Fault>) -> Option<Fault> {
         let Err(fault) = found else {
             *self = Self::default();
@@ -48,16 +48,16 @@ impl Looked {
     }
 }
 
-/// A file that is followed.
+/// A watched file.
 #[derive(Debug, Default)]
 struct Followed {
-    /// The text that was taken last.
+    /// The contents last accepted.
     taken: Option<String>,
     looked: Looked,
 }
 
 impl Followed {
-    /// Looks once, and gives `take` a text that is new. A fault is given back when it is to be told.
+    /// Polls once and passes changed contents to `take`. Returns an error if it should be logged now.
     fn look(&mut self, path: &Path, take: &impl Fn(&str) -> Result<(), String>) -> Option<Fault> {
         let found = secret::read(path).map_err(Fault::from).and_then(|text| {
             if self.taken.as_ref() != Some(&text) {
@@ -70,15 +70,14 @@ impl Followed {
     }
 }
 
-/// Gives `take` what stands in the secret file `path`, at once and whenever it is something else, for as long as it is polled: it never
-/// ends. `take` may refuse a text, with the line and its mend; then, as where the file cannot be read, nothing is taken, and the log says
-/// why.
+/// Passes the contents of the secret file `path` to `take`, immediately and on every change, forever. If `take` rejects
+/// them (with the line and a hint) or the file is unreadable, the previous contents stay and the error is logged.
 pub async fn follow(path: PathBuf, take: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
     let (at, file) = (path.display().to_string(), Mutex::new(Followed::default()));
     let look = move || {
         let fault = file.lock().unwrap_or_else(PoisonError::into_inner).look(&path, &take);
         if let Some(fault) = fault {
-            tracing::error!("a changed file is refused; what it held before still counts: {fault}");
+            tracing::error!("a changed file is refused; its previous contents stay in effect: {fault}");
         }
     };
     again(&at, look).await;
@@ -102,7 +101,7 @@ mod tests {
         let taken = RefCell::new(Vec::new());
         let take = |text: &str| {
             if text == "bad" {
-                return Err("line 1: mend it".to_owned());
+                return Err("line 1: fix it".to_owned());
             }
             taken.borrow_mut().push(text.to_owned());
             Ok(())
@@ -115,11 +114,11 @@ mod tests {
         assert_eq!(look(), None);
         assert_eq!(*taken.borrow(), ["anna bert", "anna"], "each once");
         write("bad", 0o600);
-        let told = format!("{}, line 1: mend it", path.display());
+        let told = format!("{}, line 1: fix it", path.display());
         assert_eq!([look(), look(), look()], [None, Some(told), None], "it might have been half written at first");
         write("bert", 0o644);
         assert_eq!(look(), None);
-        assert!(look().is_some_and(|fault| fault.contains("chmod 600")), "another fault is told too");
+        assert!(look().is_some_and(|fault| fault.contains("chmod 600")), "a different error is reported too");
         write("bert", 0o600);
         assert_eq!(look(), None);
         assert_eq!(*taken.borrow(), ["anna bert", "anna", "bert"]);

@@ -1,4 +1,4 @@
-//! Files made ready for use: checked against each other, with a configuration for each end of a connection.
+//! Validates loaded TLS files against each other and builds the client and server configurations.
 
 use crate::Fault;
 use crate::access::{Access, Files};
@@ -16,12 +16,12 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What is spoken at a port, and so whom it lets in.
+/// A port's protocol, which determines its client authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Spoken {
-    /// gRPC: whoever comes shows the certificate of a part.
+    /// gRPC: clients must present a component's certificate.
     Grpc,
-    /// HTTP/1.1: whoever comes may show a certificate.
+    /// HTTP/1.1: a client certificate is optional.
     Http,
 }
 
@@ -42,12 +42,12 @@ pub(crate) struct Own {
     pub(crate) who: Option<Who>,
 }
 
-/// All that was read at one moment.
+/// One consistent set of loaded TLS files and configurations.
 pub(crate) struct Held {
     pub(crate) files: Files,
     pub(crate) own: Option<Own>,
     pub(crate) roles: Arc<Roles>,
-    /// The authority that signed the own certificate, if it is among the trusted.
+    /// The CA that signed this program's certificate, if it is trusted.
     pub(crate) authority: Option<Certificate>,
     pub(crate) grpc: Option<Arc<ServerConfig>>,
     pub(crate) http: Option<Arc<ServerConfig>>,
@@ -57,7 +57,7 @@ pub(crate) struct Held {
 
 impl fmt::Debug for Held {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the key.
+        // Never print the key.
         f.debug_struct("Held").field("own", &self.own.as_ref().map(|own| &own.seen)).finish_non_exhaustive()
     }
 }
@@ -81,7 +81,7 @@ fn pair(access: &Access, (chain, key): &(String, String)) -> Result<(CertifiedKe
     let (cert_file, key_file) = (access.tls_cert.as_deref().unwrap_or(Path::new("")), access.key());
     let (cert_shown, key_shown) = (cert_file.display(), key_file.unwrap_or(cert_file).display());
     let chain = certificates(chain, cert_file)?;
-    let unreadable = || Fault(format!("the certificate in {cert_shown} cannot be read: issue it anew"));
+    let unreadable = || Fault(format!("the certificate in {cert_shown} cannot be read: issue it again"));
     let seen = chain.first().and_then(|der| Certificate::read(der)).ok_or_else(unreadable)?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
         Fault(format!("{key_shown} holds no private key (PEM): name the key's own file with --tls-key"))
@@ -153,13 +153,13 @@ impl Held {
             .with_client_cert_verifier(Arc::new(OfClients { inner, roles, ca: ca.to_owned() }))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(key))));
         config.alpn_protocols = spoken.alpn();
-        // A session that is taken up again is not asked for a certificate: one that has ended would go on for ever.
+        // A resumed session skips the certificate check, so an expired certificate could be used forever.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
     }
 
-    /// For HTTP clients.
+    /// Builds the configuration for HTTP clients.
     pub(crate) fn calling(&self) -> Result<ClientConfig, Fault> {
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()

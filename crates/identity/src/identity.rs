@@ -1,6 +1,6 @@
-//! A program's certificates while it runs: read at the start, read again when the files change, shown in its metrics.
+//! A running program's certificates: loaded at startup, reloaded on change, and exposed as metrics.
 //!
-//! What cannot be used changes nothing: the last good certificates stay. Connections that stand go on until they end.
+//! If new files are unusable, the last good certificates stay. Existing connections are not affected.
 
 use crate::certificate::day;
 use crate::follow::{Looked, again};
@@ -19,13 +19,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 #[derive(Debug)]
 pub struct Identity {
     access: Access,
-    /// Whose the certificate has to be; none: anybody's, or nobody's.
+    /// The role and name that the certificate must have. `None` accepts any certificate, or none.
     wanted: Option<(Part, Option<String>)>,
     held: ArcSwapOption<Held>,
     looked: Mutex<Looked>,
     /// Connections that were refused, by reason.
     refused: Mutex<BTreeMap<&'static str, u64>>,
-    /// Files of other certificates that the program shows, by where: their ends are told with these.
+    /// Other certificates that the program presents, by label. Their expiry is reported too.
     others: Mutex<BTreeMap<&'static str, PathBuf>>,
 }
 
@@ -35,8 +35,8 @@ fn now() -> i64 {
 }
 
 impl Identity {
-    /// The certificates that the flags name; none where they name none. They must be those of `part`, and of `name`
-    /// where one is given.
+    /// Loads the certificates that the flags name, or returns `None` if there are none. They must be for the role
+    /// `part`, and for `name` if given.
     ///
     /// # Errors
     /// [`Fault`] when a file cannot be used.
@@ -46,21 +46,21 @@ impl Identity {
         Ok(Some(Arc::new(identity)))
     }
 
-    /// The same for a part that is of use without servers, and must come up while its files are being replaced: what is
-    /// wrong with them is logged, and they are looked at again.
+    /// Like [`Self::open`], for a component that is useful without servers and must start while its files are being
+    /// replaced. File errors are logged, and the files are polled again.
     ///
     /// # Errors
-    /// [`Fault`] when the flags themselves cannot be meant.
+    /// [`Fault`] when the flags are inconsistent.
     pub fn open_or_wait(access: &Access, part: Part, name: Option<&str>) -> Result<Option<Arc<Self>>, Fault> {
         let Some(identity) = Self::of(access, Some((part, name.map(str::to_owned))))? else { return Ok(None) };
         if let Err(fault) = access.read().and_then(|files| identity.take(files)) {
-            tracing::error!("no server can be reached until this is mended: {fault}");
+            tracing::error!("no server can be reached until this is fixed: {fault}");
             *identity.looked() = Looked { fault: Some(fault), told: true };
         }
         Ok(Some(Arc::new(identity)))
     }
 
-    /// For a program that anybody may run: with a certificate of any part, or with trusted authorities alone.
+    /// Loads a certificate of any role, or only the trusted CAs, for a program that anybody may run.
     ///
     /// # Errors
     /// [`Fault`] when a file cannot be used.
@@ -83,7 +83,7 @@ impl Identity {
         self.looked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses certificates that are another's, and those that have ended while one in use has not.
+    /// Rejects a certificate for another role or name, and an expired one while the current one is still valid.
     fn judge(&self, held: &Held) -> Result<(), Fault> {
         let Some(own) = &held.own else { return Ok(()) };
         let file = self.access.shown();
@@ -104,7 +104,7 @@ impl Identity {
         if self.ends().is_some_and(|ends| ends > now()) {
             return Err(Fault(words));
         }
-        tracing::error!("{words}; until then nobody lets this program in");
+        tracing::error!("{words}; until then no peer accepts this program");
         Ok(())
     }
 
@@ -118,13 +118,13 @@ impl Identity {
         Ok(())
     }
 
-    /// What is in use, or why nothing is.
+    /// Returns the certificates in use, or the reason that there are none.
     pub(crate) fn held(&self) -> Result<Arc<Held>, Fault> {
         let none = || self.looked().fault.clone().unwrap_or_else(|| Fault::new("no certificate has been read yet"));
         self.held.load_full().ok_or_else(none)
     }
 
-    /// Looks at the files once, and takes what is new and good. Blocks for as long as the disk does.
+    /// Reloads the files once if they changed and are valid. Blocks on the disk.
     pub fn look(&self) {
         let found = self.access.read().and_then(|files| {
             let known = self.held.load().as_ref().is_some_and(|held| held.files == files);
@@ -132,23 +132,23 @@ impl Identity {
         });
         let fault = self.looked().keep(found);
         if let Some(fault) = fault {
-            tracing::error!("changed certificates are refused; those before them stand: {fault}");
+            tracing::error!("changed certificates are refused; the previous ones stay in use: {fault}");
         }
     }
 
-    /// Looks at the files, if there are any, for as long as it is polled. It never ends.
+    /// Polls the files forever, if there are any.
     pub async fn watch(identity: Option<Arc<Self>>) {
         let Some(identity) = identity else { return std::future::pending().await };
         again("the certificates", move || identity.look()).await;
     }
 
-    /// When the certificate ends, in seconds since 1970; none without one.
+    /// The certificate's expiry in seconds since 1970, or `None` without one.
     #[must_use]
     pub fn ends(&self) -> Option<i64> {
         self.held.load().as_ref()?.own.as_ref().map(|own| own.seen.ends)
     }
 
-    /// Whole days until the certificate ends; negative once it has. None without one.
+    /// Whole days until the first certificate expires, negative if it has. `None` without one.
     #[must_use]
     pub fn days_left(&self) -> Option<i64> {
         self.ends()
@@ -158,7 +158,8 @@ impl Identity {
             .map(|ends| (ends - now()).div_euclid(86_400))
     }
 
-    /// From now on [`Self::days_left`] and the metrics count the certificate in this file too, as that `of` the store or a door.
+    /// Includes the certificate in `file` in [`Self::days_left`] and the metrics, labelled `of`: the store or a
+    /// listener.
     pub fn tell_of(&self, of: &'static str, file: &Path) {
         self.others.lock().unwrap_or_else(PoisonError::into_inner).insert(of, file.to_owned());
     }
@@ -168,19 +169,19 @@ impl Identity {
         others.into_iter().filter_map(|(of, file)| Some((of, crate::authority::issued(&file).ok()?.ends))).collect()
     }
 
-    /// Whose the certificate is.
+    /// The certificate's role and name.
     #[must_use]
     pub fn who(&self) -> Option<Who> {
         self.held.load().as_ref()?.own.as_ref()?.who.clone()
     }
 
-    /// Ids of servers as Envoy can match them: (text, whether more may follow).
+    /// Server id patterns for Envoy: (text, whether it is a prefix).
     #[must_use]
     pub fn servers(&self) -> Vec<(String, bool)> {
         self.held.load().as_ref().map_or_else(Vec::new, |held| held.roles.servers())
     }
 
-    /// For a port where this is spoken, as it stands now.
+    /// Returns the current server configuration for this protocol.
     pub(crate) fn serving(&self, spoken: Spoken) -> Result<Arc<ServerConfig>, Fault> {
         let held = self.held()?;
         let config = match spoken {
@@ -190,7 +191,7 @@ impl Identity {
         config.ok_or_else(|| Fault::new("--tls-cert is missing: a server needs a certificate"))
     }
 
-    /// For an HTTP/1.1 client, as it stands now.
+    /// Returns the current configuration for an HTTP/1.1 client.
     ///
     /// # Errors
     /// [`Fault`] when there is no usable certificate.
@@ -203,7 +204,7 @@ impl Identity {
         *self.refused.lock().unwrap_or_else(PoisonError::into_inner).entry(reason).or_default() += 1;
     }
 
-    /// The part of a metrics page about certificates, in Prometheus's text form.
+    /// Renders the certificate metrics in Prometheus text format.
     #[must_use]
     pub fn page(&self) -> String {
         self.metrics().unwrap_or_default()
@@ -211,7 +212,7 @@ impl Identity {
 
     fn metrics(&self) -> prometheus::Result<String> {
         let registry = Registry::new();
-        let help = "Wall clock at which a certificate in use ends: the program's own, its authority's, its store's, its doors'.";
+        let help = "Expiry time of a certificate in use: the program's own, its CA's, its store's or its listeners'.";
         let ends = IntGaugeVec::new(Opts::new("tidegate_certificate_ends_timestamp_seconds", help), &["of"])?;
         if let Some(held) = self.held.load().as_ref() {
             let own = held.own.as_ref().map(|own| ("own", own.seen.ends));
@@ -219,7 +220,7 @@ impl Identity {
             own.into_iter().chain(authority).for_each(|(of, at)| ends.with_label_values(&[of]).set(at));
         }
         self.other_ends().into_iter().for_each(|(of, at)| ends.with_label_values(&[of]).set(at));
-        let help = "1 while the certificates in the files cannot be used; those before them stand.";
+        let help = "1 while the certificate files cannot be used and the previous certificates stay in use.";
         let unusable = IntGauge::new("tidegate_certificate_files_refused", help)?;
         unusable.set(i64::from(self.looked().told));
         let help = "Connections that were refused before their first request.";

@@ -1,8 +1,8 @@
-//! Who a part of Tidegate is, and mutual TLS between the parts by it.
+//! Identity of Tidegate's components, and mutual TLS between them.
 //!
-//! Owns: certificates, keys and other secrets in files, read again when they change; a part's role by its SPIFFE id; the ends of
-//! connections; an [`authority`] for people without one. Refuses to say what a role may do, beyond letting nobody in
-//! who has none: whoever serves asks [`expect`].
+//! Loads certificates, keys and other secrets from files and reloads them on change, maps SPIFFE ids to roles, and
+//! provides both ends of a connection. [`authority`] is a built-in CA for operators without a PKI. Peers without a role
+//! are rejected. Any further authorisation is up to the server, through [`expect`].
 //!
 //! A server: [`Identity::open`], [`Identity::watch`] as a task, [`Listener::bind`]. A client: [`connect`].
 
@@ -29,8 +29,8 @@ pub use listen::{Listener, Peer, Stream};
 pub use verify::told;
 pub use who::{Mapped, Part, Who, expect, is_domain};
 
-/// Why certificates cannot be used: names the file or flag, and the mend. Nothing was changed; the same files fail
-/// again.
+/// Why certificates cannot be used. The message names the file or flag and gives a hint. Nothing was changed, and the
+/// same files will fail again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Fault(String);

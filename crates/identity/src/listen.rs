@@ -1,7 +1,7 @@
-//! The listening end: accepts, shakes hands, says who came. Serves tonic and axum alike, with TLS or without.
+//! A listener for tonic and axum, with or without TLS, that identifies each peer.
 //!
-//! Owns the bounds on handshakes, and the one line in the log for who is refused. Plain text where TLS is spoken gets
-//! an answer in its own protocol, so that whoever forgot the certificates reads so.
+//! Bounds concurrent handshakes and rate-limits the logging of rejections. Plaintext on a TLS port gets an explanation
+//! in the client's own protocol.
 
 use crate::call::{TLS_HERE, explained};
 use crate::verify::told;
@@ -25,15 +25,15 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::either::Either;
 
-/// Handshakes at one time; more connections wait in the system's queue.
+/// Maximum concurrent handshakes. Further connections wait in the kernel's backlog.
 const HANDSHAKES_MAX: usize = 1_024;
-/// Patience for one.
+/// Handshake timeout.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// Connections that are ready and wait to be served.
 const READY_MAX: usize = 64;
-/// The same address is complained of for the same reason once in so long.
+/// Minimum interval between log lines for the same address and reason.
 const QUIET: Duration = Duration::from_secs(60);
-/// Complaints that are remembered for that.
+/// Maximum entries tracked for that rate limit.
 const TOLD_MAX: usize = 1_024;
 /// First byte of a TLS handshake: RFC 8446, section 5.1.
 const TLS: u8 = 22;
@@ -41,9 +41,8 @@ const TLS: u8 = 22;
 /// The other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Its address.
     pub address: SocketAddr,
-    /// Who it is by its certificate. None: it showed none, or one of nobody that is known here.
+    /// The identity in its certificate. `None` if it presented none, or one without a known role.
     pub who: Option<Who>,
 }
 
@@ -55,11 +54,11 @@ impl Peer {
     }
 }
 
-/// A connection that may be served, and what is known of it.
+/// An accepted connection with its peer information.
 #[derive(Debug)]
 pub struct Stream<C = Peer> {
     io: Either<TcpStream, Box<TlsStream<TcpStream>>>,
-    /// Goes with every request.
+    /// Attached to every request.
     info: C,
 }
 
@@ -98,7 +97,7 @@ impl<C: Unpin> AsyncWrite for Stream<C> {
     }
 }
 
-/// A port. The socket closes when it is dropped.
+/// A listening port. The socket closes on drop.
 #[derive(Debug)]
 pub struct Listener {
     ready: mpsc::Receiver<Stream>,
@@ -108,11 +107,11 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens at `address`. With an identity TLS is spoken; `plain_too` lets plain text in beside it, for the days in
-    /// which a fleet changes over.
+    /// Listens at `address`, with TLS if there is an identity. `plain_too` also accepts plaintext, while a fleet
+    /// migrates to TLS.
     ///
     /// # Errors
-    /// [`Fault`] when the address cannot be had.
+    /// [`Fault`] when the address cannot be bound.
     pub async fn bind(
         address: SocketAddr,
         spoken: Spoken,
@@ -129,14 +128,14 @@ impl Listener {
         Ok(Self { ready, local, _accepting: accepting })
     }
 
-    /// For `tonic`: every request carries what `info` makes of its peer.
+    /// Returns the connection stream for `tonic`. Every request carries `info` of its peer.
     pub fn incoming<C: 'static>(
         self,
         info: impl Fn(Peer) -> C + Send + 'static,
     ) -> impl tokio_stream::Stream<Item = io::Result<Stream<C>>> {
         let Self { ready, _accepting: accepting, .. } = self;
         ReceiverStream::new(ready).map(move |Stream { io, info: peer }| {
-            // Lives as long as this stream does.
+            // Keep the accept task alive as long as this stream.
             let _ = &accepting;
             Ok(Stream { io, info: info(peer) })
         })
@@ -153,7 +152,7 @@ impl axum::serve::Listener for Listener {
                 let peer = stream.info.clone();
                 (stream, peer)
             }
-            // The task that accepts ends with this listener alone.
+            // The accept task ends only with this listener.
             None => std::future::pending().await,
         }
     }
@@ -178,13 +177,13 @@ async fn accept(listener: TcpListener, door: Arc<Door>, out: mpsc::Sender<Stream
                     let (door, out) = (Arc::clone(&door), out.clone());
                     handshakes.spawn(async move {
                         if let Some(stream) = door.open(tcp, address).await {
-                            // Whoever served may have ended meanwhile.
+                            // The receiver may have gone meanwhile.
                             let _ = out.send(stream).await;
                         }
                     });
                 }
                 Err(error) => {
-                    // Mostly too many open files: others have to end first.
+                    // Usually too many open files, so wait for some to close.
                     tracing::debug!(%error, "a connection could not be accepted");
                     sleep(Duration::from_millis(50)).await;
                 }
@@ -194,25 +193,25 @@ async fn accept(listener: TcpListener, door: Arc<Door>, out: mpsc::Sender<Stream
     }
 }
 
-/// How connections come in at one port.
+/// Handshake settings and state of one port.
 struct Door {
     spoken: Spoken,
     identity: Option<Arc<Identity>>,
     plain_too: bool,
-    /// Of whom was complained, why, and when.
+    /// When each (address, reason) was last logged.
     told: Mutex<BTreeMap<(IpAddr, String), Instant>>,
 }
 
 impl Door {
     async fn open(&self, tcp: TcpStream, address: SocketAddr) -> Option<Stream> {
-        // Small answers must not wait for each other. A socket that has ended says so later.
+        // Disable Nagle's algorithm for small responses. An error on a closed socket surfaces later.
         let _ = tcp.set_nodelay(true);
         let plain = |tcp| Stream { io: Either::Left(tcp), info: Peer { address, who: None } };
         let Some(identity) = &self.identity else { return Some(plain(tcp)) };
         let mut first = [0; 3];
         let seen = timeout(HANDSHAKE, tcp.peek(&mut first)).await.ok()?.ok()?;
         if seen == 0 {
-            // A check whether the port is open.
+            // A port check that sent no data.
             return None;
         }
         if first[0] != TLS {
@@ -235,8 +234,9 @@ impl Door {
             Ok(Ok(tls)) => {
                 let who = who(identity, tls.get_ref().1);
                 if who.is_none() && self.spoken == Spoken::Grpc {
-                    // The files changed meanwhile. Nobody must pass for one who came by plain text.
-                    self.refuse(identity, address, "certificate", "it is no part by the certificates that just came");
+                    // The files changed during the handshake. A peer without a role must not be mistaken for a
+                    // plaintext one.
+                    self.refuse(identity, address, "certificate", "it has no role under the certificates that were just reloaded");
                     return None;
                 }
                 Some(Stream { io: Either::Right(Box::new(tls)), info: Peer { address, who } })
@@ -261,7 +261,7 @@ impl Door {
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         told.retain(|_, at| now.duration_since(*at) < QUIET);
-        // Whoever is refused comes again and again.
+        // Rejected clients retry, so rate-limit the log.
         let complaint = (address.ip(), why.to_owned());
         if told.len() < TOLD_MAX && !told.contains_key(&complaint) {
             told.insert(complaint, now);
@@ -275,7 +275,7 @@ fn who(identity: &Identity, connection: &ServerConnection) -> Option<Who> {
     identity.held().ok()?.roles.of(certificate.id()?)
 }
 
-/// Why a handshake broke off, where no certificate was judged.
+/// Classifies a handshake failure that is not a certificate rejection.
 fn reason(error: &io::Error) -> (&'static str, String) {
     let text = error.to_string();
     if text.contains("no certificates") {
@@ -287,8 +287,8 @@ fn reason(error: &io::Error) -> (&'static str, String) {
     ("broken", explained(&text))
 }
 
-/// Says [`TLS_HERE`] to who speaks HTTP/2 (an empty SETTINGS, then GOAWAY with INADEQUATE_SECURITY: RFC 9113, sections
-/// 6.5 and 6.8) or HTTP/1.
+/// Sends [`TLS_HERE`] to an HTTP/1 client, or to an HTTP/2 client as an empty SETTINGS and a GOAWAY with
+/// INADEQUATE_SECURITY (RFC 9113, sections 6.5 and 6.8).
 async fn answer_in_plain(mut tcp: TcpStream, http2: bool) {
     let words = TLS_HERE.as_bytes();
     let answer = if http2 {
@@ -301,7 +301,7 @@ async fn answer_in_plain(mut tcp: TcpStream, http2: bool) {
             format!("HTTP/1.1 400 Bad Request\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", words.len() + 1);
         [head.as_bytes(), words, b"\n"].concat()
     };
-    // What is left unread would make the system throw the answer away.
+    // Drain the input, because closing with unread data resets the connection and discards the reply.
     let said = async {
         tcp.write_all(&answer).await?;
         tcp.shutdown().await?;

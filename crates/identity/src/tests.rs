@@ -1,5 +1,5 @@
-//! Real handshakes on loopback, with certificates of our own authority: who comes in, who does not and what they read,
-//! and what changes while everything runs.
+//! Tests real handshakes on loopback with certificates from the built-in CA: acceptance, rejection messages, and
+//! reloading.
 
 use crate::authority::{Authority, CA, Change};
 use crate::call::whole;
@@ -25,7 +25,7 @@ fn now() -> i64 {
     i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()).unwrap()
 }
 
-/// An authority and what it issued.
+/// A CA and its issued certificates.
 struct Pki {
     dir: TempDir,
     authority: Authority,
@@ -42,12 +42,12 @@ impl Pki {
         self.dir.path().join("pki").join(CA)
     }
 
-    /// A certificate that was issued so many days ago, for ten days.
+    /// Issues a ten-day certificate dated `days_ago`.
     fn issue(&self, part: Part, name: &str, hosts: &[&str], days_ago: i64) -> Access {
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let out = self.dir.path().join(format!("{part}-{name}.pem"));
         let who = Who::new(part, name).unwrap();
-        // The one before may be asked for again; nothing is overwritten.
+        // Remove any previous file, because `issue` never overwrites.
         let _ = fs::remove_file(&out);
         self.authority.issue(&who, &hosts, now() - days_ago * DAY, 10, &out).unwrap();
         Access { tls_cert: Some(out), tls_ca: Some(self.ca()), ..Access::default() }
@@ -62,7 +62,7 @@ impl Pki {
     }
 }
 
-/// Answers those whom it is for: edges of `edge-de`.
+/// A service that accepts only edges of `edge-de`.
 struct ForEdges;
 
 #[tonic::async_trait]
@@ -106,7 +106,7 @@ async fn ask(url: &str, access: &Access) -> Result<(), String> {
 }
 
 async fn refusal(url: &str, access: &Access) -> String {
-    ask(url, access).await.expect_err("it came in")
+    ask(url, access).await.expect_err("the peer was accepted")
 }
 
 fn shows(identity: &Identity, line: &str) -> bool {
@@ -132,7 +132,7 @@ async fn a_stranger_is_refused_at_both_ends() {
     let url = format!("https://{at}");
     let words = refusal(&url, &other.edge()).await;
     assert!(words.contains("s-1` is refused") && words.contains("no authority in"), "{words}");
-    // One who trusts the server is not trusted by it for that.
+    // A client that trusts the server is not thereby trusted by it.
     let words = refusal(&url, &Access { tls_ca: Some(pki.ca()), ..other.edge() }).await;
     assert!(words.contains("trusts no authority"), "{words}");
     assert!(shows(&identity, "tidegate_tls_refused_total{reason=\"certificate\"} 1"), "{}", identity.page());
@@ -159,14 +159,14 @@ async fn a_server_is_one_by_its_role_and_stands_for_its_hosts() {
     let named = pki.issue(Part::Server, "s-2", &["server.example", "10.0.0.1"], 0);
     let (_, at) = serve_by(&named).await;
     let words = refusal(&format!("https://{at}"), &pki.edge()).await;
-    assert!(words.contains("stands for server.example, 10.0.0.1 and not for 127.0.0.1"), "{words}");
+    assert!(words.contains("is valid for server.example, 10.0.0.1 and not for 127.0.0.1"), "{words}");
     assert!(words.contains("--san 127.0.0.1"), "{words}");
-    // As a certificate of SPIFFE's own tools often is.
+    // No host names, as is common for certificates from SPIFFE tools.
     let (_, at) = serve_by(&pki.issue(Part::Server, "s-3", &[], 0)).await;
     assert!(refusal(&format!("https://{at}"), &named).await.contains("of `server/s-2`"), "a server is no edge");
     let edge = Access { tls_cert: Some(pki.dir.path().join("edge-edge-de.pem")), ..named };
     assert_eq!(ask(&format!("https://{at}"), &edge).await, Ok(()));
-    // A part that is no server cannot be started as one.
+    // A server cannot start with another role's certificate.
     let words = Identity::open(&edge, Part::Server, None).unwrap_err().to_string();
     assert!(words.contains("edge-edge-de.pem") && words.contains("pki issue server"), "{words}");
 }
@@ -189,7 +189,7 @@ async fn plain_text_and_tls_understand_that_they_do_not_understand() {
     let at = serve(None, false).await;
     let words = refusal(&format!("https://{at}"), &edge).await;
     assert!(words.contains("there plain text is spoken"), "{words}");
-    // While a fleet changes over, both come in.
+    // During a migration both are accepted.
     let at = serve(Some(identity), true).await;
     assert_eq!(ask(&format!("http://{at}"), &edge).await, Ok(()));
     assert_eq!(ask(&format!("https://{at}"), &edge).await, Ok(()));
@@ -258,7 +258,7 @@ fn faults_name_the_file_and_the_mend() {
     fs::set_permissions(&cert, fs::Permissions::from_mode(0o644)).unwrap();
     let open = wrong(access.clone());
     assert!(open.contains(&format!("chmod 600 {}", cert.display())), "{open}");
-    // A part that is of use alone comes up all the same, and takes the files when they are mended.
+    // With `open_or_wait` the component starts anyway, and loads the files once they are fixed.
     let waiting = Identity::open_or_wait(&access, Part::Server, None).unwrap().unwrap();
     assert!(waiting.ends().is_none() && shows(&waiting, "tidegate_certificate_files_refused 1"), "{}", waiting.page());
     fs::set_permissions(&cert, fs::Permissions::from_mode(0o600)).unwrap();
@@ -297,12 +297,12 @@ fn nothing_is_overwritten_and_keys_are_the_owners_alone() {
     assert!(words.contains("the authority ended on") && words.contains("--authority add"), "{words}");
 }
 
-/// The order of the runbook: at each step some parts have the new files and some still those of the step before.
+/// Follows the runbook's order: at each step some components have the new files and some have the previous ones.
 #[tokio::test]
 async fn a_change_of_authority_cuts_nobody_off() {
     let mut pki = Pki::new();
     let (server, edge) = (pki.server(), pki.edge());
-    // Each part has copies of its own, as on machines of their own.
+    // Each component has its own copies, as on separate hosts.
     let copy = |access: &Access, name: &str| {
         let ca = pki.dir.path().join(format!("{name}-ca.pem"));
         fs::copy(pki.ca(), &ca).unwrap();

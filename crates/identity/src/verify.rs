@@ -1,7 +1,7 @@
-//! Whom each end lets in: a certificate that a trusted authority signed, of a part that belongs there.
+//! Peer verification for both ends: the certificate must be signed by a trusted CA and have an acceptable role.
 //!
-//! Owns the judgement and its words. Revocation is not asked for: certificates are short-lived, and a name is struck
-//! where it is known (a token file, a fleet).
+//! Revocation is not checked. Certificates are short-lived, and a name is revoked by removing it from the token file or
+//! the fleet.
 
 use crate::certificate::Certificate;
 use crate::who::{Part, Roles};
@@ -16,12 +16,13 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 tokio::task_local! {
-    /// Why a certificate was refused, on its way to whoever waits for the handshake: the library hands on a code alone.
+    /// Carries the reason for a certificate rejection to the task awaiting the handshake, because the TLS library
+    /// passes on only a code.
     static WHY: RefCell<Option<String>>;
 }
 
-/// What came of work in which hands are shaken, and why a certificate was refused in it. For clients that connect in
-/// their own way with [`crate::Identity::http_client`].
+/// Runs a handshake and returns its result with the reason for any certificate rejection. For clients that make their
+/// own connections with [`crate::Identity::http_client`].
 pub async fn told<F: Future>(handshake: F) -> (F::Output, Option<String>) {
     let whole = async {
         let done = handshake.await;
@@ -31,7 +32,7 @@ pub async fn told<F: Future>(handshake: F) -> (F::Output, Option<String>) {
 }
 
 fn tell(why: String) {
-    // Nobody may be waiting for it: an HTTP client opens connections where it likes.
+    // There may be no receiver, because an HTTP client can open connections on other tasks.
     let _ = WHY.try_with(|slot| slot.replace(Some(why)));
 }
 
@@ -39,21 +40,21 @@ fn read(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
     Certificate::read(der).ok_or_else(|| CertificateError::BadEncoding.into())
 }
 
-/// What a client wants of whom it calls.
+/// Verifies servers for a client.
 #[derive(Debug, Clone)]
 pub(crate) struct OfServers {
-    /// Whose the address is: a server's certificate is no agent's, nor the other way round.
+    /// The expected role. A server's certificate is not accepted for an agent, or the reverse.
     pub(crate) part: Part,
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) roles: Arc<Roles>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
-    /// The file of the authorities, for people.
+    /// Path of the CA file, for messages.
     pub(crate) ca: String,
 }
 
 impl OfServers {
-    /// The role is what counts: any server tells the same. So a certificate without host names is fine, as many a
-    /// SPIFFE certificate is; one that has some must have that of the address.
+    /// Checks the role, since servers are interchangeable. A certificate without host names is accepted, as is common
+    /// in SPIFFE. One with host names must include the address.
     fn judge(
         &self,
         (der, seen): (&CertificateDer<'_>, &Certificate),
@@ -79,8 +80,8 @@ impl OfServers {
         }
         verify_server_name(&parsed, name).map_err(|error| {
             let (host, hosts) = (name.to_str(), seen.hosts.join(", "));
-            let mend = format!("use one of these names, or issue the certificate anew with `--san {host}`");
-            (error, format!("the certificate of `{called}` stands for {hosts} and not for {host}: {mend}"))
+            let mend = format!("use one of these names, or issue the certificate again with `--san {host}`");
+            (error, format!("the certificate of `{called}` is valid for {hosts} and not for {host}: {mend}"))
         })
     }
 }
@@ -127,11 +128,11 @@ impl ServerCertVerifier for OfServers {
     }
 }
 
-/// What a server wants of whoever comes.
+/// Verifies clients for a server.
 #[derive(Debug)]
 pub(crate) struct OfClients {
     pub(crate) inner: Arc<dyn ClientCertVerifier>,
-    /// None: any certificate will do, or none at all, since tokens are asked for.
+    /// `None` accepts any certificate or none, because tokens authenticate the client.
     pub(crate) roles: Option<Arc<Roles>>,
     pub(crate) ca: String,
 }
@@ -163,7 +164,7 @@ impl ClientCertVerifier for OfClients {
         if self.roles.as_ref().is_none_or(known) {
             return Ok(good);
         }
-        let mend = "--tls-role says whose the ids of another PKI are";
+        let mend = "--tls-role maps the ids of another PKI to roles";
         tell(format!("the certificate of `{}` is refused: that is no part of this Tidegate; {mend}", seen.called()));
         Err(CertificateError::ApplicationVerificationFailure.into())
     }

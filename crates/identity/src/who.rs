@@ -1,17 +1,17 @@
-//! Who is at the other end: a part of Tidegate and its name, by the SPIFFE id of its certificate.
+//! Maps a certificate's SPIFFE id to a Tidegate role and name.
 //!
-//! Owns the form of our ids and how those of another PKI are read. Refuses to say what a part may do: that stands where
-//! it is done, by [`expect`].
+//! Defines Tidegate's id format and the mapping of ids from another PKI. Authorisation happens at each call site,
+//! through [`expect`].
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The first step of our paths, so that one trust domain can hold other things too.
+/// The first path segment of our ids, so that a trust domain can hold other workloads too.
 const OURS: &str = "tidegate";
-/// What an id begins with. Source of the form: the SPIFFE-ID standard, section 2.
+/// The id prefix (SPIFFE-ID standard, section 2).
 const SCHEME: &str = "spiffe://";
 
-/// A part of Tidegate.
+/// The role of a Tidegate component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     /// `xds-server`.
@@ -20,19 +20,19 @@ pub enum Part {
     Prober,
     /// An Envoy or an `edge-proxy` of one client group.
     Edge,
-    /// A person or program that uses `tidegate`.
+    /// An operator or program that uses `tidegate`.
     Operator,
-    /// What stands beside a PostgreSQL of a replicated database; named `DATABASE.MEMBER`.
+    /// The agent beside a PostgreSQL member of a replicated database; named `DATABASE.MEMBER`.
     Agent,
     /// The `cluster-agent` of a Kubernetes cluster; named as the cluster is.
     Cluster,
 }
 
 impl Part {
-    /// All of them.
+    /// All roles.
     pub const ALL: [Self; 6] = [Self::Server, Self::Prober, Self::Edge, Self::Operator, Self::Agent, Self::Cluster];
 
-    /// As it is written in an id.
+    /// The role's name in an id.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -45,13 +45,13 @@ impl Part {
         }
     }
 
-    /// Whether others call it, so that its certificate needs the names by which they do.
+    /// Whether this role accepts connections, so that its certificate needs host names.
     #[must_use]
     pub fn is_called(self) -> bool {
         matches!(self, Self::Server | Self::Agent)
     }
 
-    /// The command that makes a certificate for it, for people.
+    /// The command that issues a certificate for this role, for hints.
     pub(crate) fn issued_by(self) -> &'static str {
         match self {
             Self::Server => "`tidegate pki issue server NAME --san HOST`",
@@ -78,12 +78,10 @@ impl FromStr for Part {
     }
 }
 
-/// One part by its name; for an edge that is the name of its client group. Written `edge/edge-de`.
+/// A component's role and name, written `edge/edge-de`. An edge's name is that of its client group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Who {
-    /// Which part.
     pub part: Part,
-    /// Its name.
     pub name: String,
 }
 
@@ -94,10 +92,10 @@ impl fmt::Display for Who {
 }
 
 impl Who {
-    /// A part with a name that an id can hold.
+    /// Validates that `name` can appear in an id.
     ///
     /// # Errors
-    /// In words, when `name` is not 1 to 63 letters, digits, `-`, `_`, `.`.
+    /// A message, when `name` is not 1 to 63 letters, digits, `-`, `_`, `.`.
     pub fn new(part: Part, name: &str) -> Result<Self, String> {
         if !is_step(name) || name.len() > 63 {
             return Err(format!("`{name}` is no name in a certificate: 1 to 63 letters, digits, `-`, `_`, `.`"));
@@ -112,7 +110,7 @@ impl Who {
     }
 }
 
-/// One step of an id's path.
+/// Whether `text` is a valid path segment of an id.
 fn is_step(text: &str) -> bool {
     let dots = text.bytes().all(|b| b == b'.');
     !dots && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
@@ -130,7 +128,7 @@ pub(crate) fn domain_of(id: &str) -> Option<&str> {
     id.strip_prefix(SCHEME)?.split('/').next().filter(|domain| is_domain(domain))
 }
 
-/// Whose the ids of another PKI are: `PART[/NAME]=ID`. A `*` at the end of the id stands for any text.
+/// Maps ids of another PKI to a role: `PART[/NAME]=ID`. A trailing `*` in the id matches any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mapped {
     part: Part,
@@ -148,7 +146,7 @@ impl FromStr for Mapped {
         let part = part.parse()?;
         let name = name.map(|name| Who::new(part, name)).transpose()?.map(|who| who.name);
         let (id, open) = id.strip_suffix('*').map_or((id, false), |id| (id, true));
-        // Without a whole trust domain a pattern would take in everybody.
+        // Without a complete trust domain, a pattern would match everybody.
         if domain_of(id).is_none() || !id[SCHEME.len()..].contains('/') {
             return Err(format!("`{id}` is no SPIFFE id with a trust domain and a path: {form}"));
         }
@@ -164,8 +162,8 @@ impl fmt::Display for Mapped {
 }
 
 impl Mapped {
-    /// Whose `id` is, if this line is about it. Without a name of its own the part is called as what `*` stands for,
-    /// else as the last step.
+    /// Returns the identity for `id` if this mapping matches. Without an explicit name, the name is the text matched by
+    /// `*`, or else the last path segment.
     fn of(&self, id: &str) -> Option<Who> {
         let rest = id.strip_prefix(self.id.as_str()).filter(|rest| rest.is_empty() != self.open)?;
         let last = id.rsplit('/').next().unwrap_or_default();
@@ -175,16 +173,16 @@ impl Mapped {
     }
 }
 
-/// How ids are read.
+/// The rules for mapping ids to roles.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Roles {
-    /// The trust domain of ours; none: any, for who has no certificate of its own.
+    /// Our trust domain. `None` accepts any, for a client without its own certificate.
     pub(crate) domain: Option<String>,
     pub(crate) mapped: Vec<Mapped>,
 }
 
 impl Roles {
-    /// Whose the certificate with this id is.
+    /// Returns the role and name for this id.
     pub(crate) fn of(&self, id: &str) -> Option<Who> {
         if let Some(who) = self.mapped.iter().find_map(|mapped| mapped.of(id)) {
             return Some(who);
@@ -195,7 +193,7 @@ impl Roles {
         Who::new(part.parse().ok()?, name).ok()
     }
 
-    /// Ids of servers as Envoy can match them: (text, whether more may follow).
+    /// Server id patterns for Envoy: (text, whether it is a prefix).
     pub(crate) fn servers(&self) -> Vec<(String, bool)> {
         let mapped = self.mapped.iter().filter(|m| m.part == Part::Server).map(|m| (m.id.clone(), m.open));
         let ours = self.domain.iter().map(|domain| (format!("{SCHEME}{domain}/{OURS}/{}/", Part::Server), true));
@@ -203,11 +201,11 @@ impl Roles {
     }
 }
 
-/// Refuses a peer whose certificate is another's. `proven` is what a certificate said, as [`Who`] is written; none: the
-/// peer came by plain text, where that is allowed, and its word counts. Without a `name` any of that part will do.
+/// Checks that a peer has the role `part`, and `name` if given. `proven` is its certificate's identity, formatted as a
+/// [`Who`]. `None` means an allowed plaintext peer, whose own claim is trusted.
 ///
 /// # Errors
-/// In words for the peer.
+/// A message for the peer.
 pub fn expect(proven: Option<&str>, part: Part, name: Option<&str>) -> Result<(), String> {
     let Some(who) = proven else { return Ok(()) };
     let (is, called) = who.split_once('/').unwrap_or((who, ""));

@@ -1,7 +1,7 @@
-//! The way of memory and plan into a new fleet revision, by names.
+//! Remaps planner state and the plan to a new fleet revision, matching objects by name.
 //!
-//! Owns the mapping. Refuses to plan: a removed region loses its weight in proportion, everything else is left to the
-//! next cycle, which vacates what is no longer lawful.
+//! This does no planning. A removed region's weight is redistributed proportionally, and the next cycle moves traffic
+//! out of regions that are no longer permitted.
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
@@ -21,7 +21,7 @@ struct Names {
     pools: Vec<Option<PoolIx>>,
 }
 
-/// For each old thing the new index of the same name.
+/// Maps each old index to the new index with the same key.
 fn by_name<K: Ord, I: From<usize> + Copy>(
     old: impl Iterator<Item = K>,
     new: impl Iterator<Item = K>,
@@ -35,7 +35,7 @@ impl Names {
         fn class_keys(f: &Fleet) -> impl Iterator<Item = (&tidegate_domain::Name, &tidegate_domain::Name)> {
             f.classes.iter().map(|c| (&f.services[c.service.at()].name, &c.name))
         }
-        /// An endpoint that moved to another region or service is another endpoint.
+        /// An endpoint that moved to another region or service counts as a different endpoint.
         fn endpoint_keys(f: &Fleet) -> impl Iterator<Item = (&tidegate_domain::Name, String)> {
             f.endpoints.iter().map(|e| {
                 let place = &f.regions[e.region.at()].name;
@@ -55,7 +55,7 @@ impl Names {
     }
 }
 
-/// A pool keeps its cluster and Deployment. Of several workloads that watch those, the one of the same name is meant.
+/// Matches pools by cluster and Deployment. If several workloads share those, the one with the same name wins.
 fn pools(old: &Fleet, new: &Fleet) -> Vec<Option<PoolIx>> {
     let keys =
         |f: &Fleet| -> Vec<_> { f.pools().map(|(p, _)| (f.pool_key(p), f.placement_of(p).name.clone())).collect() };
@@ -69,9 +69,9 @@ fn found<I: Copy>(map: &[Option<I>], at: usize) -> Option<I> {
     map.get(at).copied().flatten()
 }
 
-/// Maps the memory of one revision onto another, by the names of providers, regions, services, classes, groups and
-/// endpoints. What is new is Unknown and unplanned; what is gone is dropped at once. The weights of every split that
-/// remains are a valid plan: above zero, summing to 10,000.
+/// Maps the state of one revision onto another, by the names of providers, regions, services, classes, groups and
+/// endpoints. New objects start as Unknown and unplanned, and removed ones are dropped immediately. Every remaining
+/// split has valid weights: above zero, summing to 10,000.
 #[must_use]
 pub fn carry_over(old: &Fleet, state: &State, new: &Fleet) -> State {
     let names = Names::new(old, new);
@@ -126,7 +126,8 @@ pub fn carry_over(old: &Fleet, state: &State, new: &Fleet) -> State {
     }
 }
 
-/// The same of the books of weighing. A layout with a region that is gone is forgotten, as is a class that is no longer weighed.
+/// Like [`carry_over`], for the cost state. Drops layouts that use a removed region, and classes that are no longer
+/// cost-managed.
 #[must_use]
 pub fn carry_books(old: &Fleet, books: &Books, new: &Fleet) -> Books {
     let names = Names::new(old, new);
@@ -167,7 +168,7 @@ fn account(names: &Names, old: &Account) -> Option<Account> {
     })
 }
 
-/// Each of `old` where its name is now; what is new is as by default.
+/// Moves each element of `old` to its new index. New entries get the default value.
 fn placed<T: Clone + Default>(to: impl Fn(usize) -> Option<usize>, old: &[T], count: usize) -> Vec<T> {
     let mut placed = vec![T::default(); count];
     for (i, value) in old.iter().enumerate() {
@@ -178,7 +179,8 @@ fn placed<T: Clone + Default>(to: impl Fn(usize) -> Option<usize>, old: &[T], co
     placed
 }
 
-/// What no longer holds (a provider that is not probed any more) ends with the next judgement.
+/// Remaps API impairments. Obsolete ones, such as for a provider that is no longer probed, end at the next health
+/// evaluation.
 fn apis(names: &Names, old: &[ApiTrouble]) -> Vec<ApiTrouble> {
     let one = |t: &ApiTrouble| Some(ApiTrouble { provider: found(&names.providers, t.provider.at())?, ..t.clone() });
     let mut apis: Vec<ApiTrouble> = old.iter().filter_map(one).collect();
@@ -198,7 +200,7 @@ fn ramps(names: &Names, old: &[Ramp]) -> Vec<Ramp> {
     ramps
 }
 
-/// What was found besides verdicts.
+/// Remaps cut-off probers and path failures.
 fn besides(names: &Names, state: &State) -> (Vec<CutOff>, Vec<PathFailure>) {
     let cut = |c: &CutOff| Some(CutOff { vantage: found(&names.vantages, c.vantage.at())?, ..*c });
     let mut cut_off: Vec<CutOff> = state.cut_off.iter().filter_map(cut).collect();
@@ -208,7 +210,7 @@ fn besides(names: &Names, state: &State) -> (Vec<CutOff>, Vec<PathFailure>) {
     (cut_off, paths)
 }
 
-/// Whom the edges' own requests accuse.
+/// Remaps passive health check failures.
 fn accused(names: &Names, state: &State) -> (Vec<Blame>, Vec<Outlier>) {
     let blame = |b: &Blame| {
         let (service, region) = (found(&names.services, b.service.at())?, found(&names.regions, b.region.at())?);
@@ -223,7 +225,7 @@ fn accused(names: &Names, state: &State) -> (Vec<Blame>, Vec<Outlier>) {
     (blamed, outliers)
 }
 
-/// What waits for more to be heard.
+/// Remaps findings that await more reports.
 fn awaited(names: &Names, state: &State) -> (Vec<SuspectedPath>, Vec<Unheard>) {
     let suspect = |p: &SuspectedPath| {
         let (from, to) = (side(names, p.from)?, found(&names.regions, p.to.at())?);
@@ -237,7 +239,7 @@ fn awaited(names: &Names, state: &State) -> (Vec<SuspectedPath>, Vec<Unheard>) {
     (suspected_paths, unheard)
 }
 
-/// Who took what left a blamed place, and what came along.
+/// Remaps diversions and the failures that followed them.
 fn left(names: &Names, state: &State) -> (Vec<Received>, Vec<Followed>) {
     let ends =
         |from: RegionIx, to: RegionIx| Some((found(&names.regions, from.at())?, found(&names.regions, to.at())?));
@@ -285,7 +287,8 @@ fn plan(names: &Names, new: &Fleet, old: &Plan) -> Plan {
     Plan { fleet: new.revision, splits, endpoints_out: out, replicas }
 }
 
-/// None where class or group are gone, or every region that carried is: the next cycle plans it afresh.
+/// Returns `None` if the class, the group or every weighted region was removed. The next cycle then plans the split
+/// from scratch.
 fn split(names: &Names, s: &ClassSplit) -> Option<ClassSplit> {
     let (class, group) = (found(&names.classes, s.class.at())?, found(&names.groups, s.group.at())?);
     let Serving::Routed { .. } = s.serving else {

@@ -1,4 +1,4 @@
-//! What if: the plan under a loss, made and checked beforehand.
+//! Contingency planning: computes and checks the plan for an outage before it happens.
 
 use crate::capacity;
 use crate::cycle::{decide, plan_weights};
@@ -14,16 +14,16 @@ use tidegate_domain::{
     PodStart, PoolIx, RegionIx, Report, State,
 };
 
-/// One loss and its plan.
+/// One outage and its plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contingency {
-    /// What is lost, all at once.
+    /// The subjects that fail, all at the same time.
     pub lost: Vec<Accused>,
-    /// The plan that would stand; none: the linter found a fault in it.
+    /// The resulting plan, or `None` if the linter rejected it.
     pub plan: Option<Plan>,
-    /// Its explanation.
+    /// The plan's explanation.
     pub report: Report,
-    /// What would not be served, or why there is no plan. Empty: the loss is covered.
+    /// Describes what would not be served, or why there is no plan. Empty if the outage is covered.
     pub gaps: Vec<String>,
     /// The pods that would have to start. `plan` is the one that follows once they are ready.
     pub starts: Vec<PodStart>,
@@ -39,7 +39,7 @@ pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Accused>> {
     providers.chain(used.iter().map(|r| vec![Accused::Region((*r).into())])).collect()
 }
 
-/// Plans each loss from the layout that stands when all is well, as the safety tier would, and checks the plan.
+/// Plans each outage as the safety tier would, starting from the layout of a healthy fleet, and checks the plan.
 #[must_use]
 pub fn contingencies(fleet: &Fleet, mask: &Mask, losses: &[Vec<Accused>]) -> Vec<Contingency> {
     let now = Mono(1 << 50);
@@ -54,8 +54,8 @@ pub fn contingencies(fleet: &Fleet, mask: &Mask, losses: &[Vec<Accused>]) -> Vec
     losses.iter().map(|lost| contingency(&input, given(&input, lost), lost)).collect()
 }
 
-/// The losses of one provider or region that have no plan which serves everything, each as a sentence without full stop:
-/// `losing aws: payroll/eu: no permitted place at all; its requests are refused`.
+/// Describes each single provider or region outage for which no plan serves all traffic. Each entry is a sentence
+/// without a full stop that starts like `losing aws: payroll/eu: `.
 #[must_use]
 pub fn gaps(fleet: &Fleet, mask: &Mask) -> Vec<String> {
     let found = contingencies(fleet, mask, &single_losses(fleet));
@@ -66,8 +66,8 @@ pub fn gaps(fleet: &Fleet, mask: &Mask) -> Vec<String> {
     found.iter().filter(|c| !c.gaps.is_empty()).map(one).collect()
 }
 
-/// The plan that would follow at once if `lost` were lost now, all at once and beyond doubt, out of what stands and is seen:
-/// drains, shares, verdicts and measured demand as they are. Checked as every plan is.
+/// The plan that would follow immediately if all of `lost` failed now with certainty. It starts from the current
+/// drains, shares, verdicts and measured demand, and is linted like any other plan.
 #[must_use]
 pub fn what_if(input: &CycleInput, lost: &[Accused]) -> Contingency {
     let CycleInput { fleet, mask, state, view, now } = input;
@@ -75,7 +75,8 @@ pub fn what_if(input: &CycleInput, lost: &[Accused]) -> Contingency {
     contingency(input, judged, lost)
 }
 
-/// A cycle of a future in which every verdict stays as `input.state` has it, but that `lost` are lost. Never to be acted on.
+/// Runs a hypothetical cycle in which `lost` are down and all other verdicts stay as in `input.state`. The result must
+/// never be acted on.
 #[must_use]
 pub fn suppose(input: &CycleInput, lost: &[Accused]) -> CycleOutput {
     let CycleInput { fleet, mask, state, view, now } = input;
@@ -119,7 +120,7 @@ fn contingency(input: &CycleInput, mut judged: Judgement, lost: &[Accused]) -> C
     }
     let faults = lint::check(&input, &output);
     let mut gaps: Vec<String> = faults.iter().map(ToString::to_string).collect();
-    // Problems of clusters and workloads are reported by themselves; what follows from them here is shedding.
+    // Cluster and workload problems are reported separately. Here they show up as shedding.
     let told = |a: &&Alarm| {
         !matches!(a, Alarm::LongUnknown { .. } | Alarm::ClusterUnreachable { .. } | Alarm::Workload { .. })
     };
@@ -140,7 +141,7 @@ fn given(input: &CycleInput, lost: &[Accused]) -> Judgement {
     )
 }
 
-/// Verdicts that are given instead of judged.
+/// Builds verdicts from the given endpoint health instead of from probe reports.
 pub(crate) fn judgement(fleet: &Fleet, mask: &Mask, now: Mono, health: impl Fn(usize) -> Health) -> Judgement {
     let each: Vec<Health> = (0..fleet.endpoints.len()).map(health).collect();
     let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, well_since: None };

@@ -1,7 +1,7 @@
-//! One cycle: a whole view in, a whole plan out, with its explanation.
+//! One planning cycle: takes complete observations and returns a complete plan with its explanation.
 //!
-//! Owns the order of the tiers and the memory between cycles. Refuses IO, clocks and chance: the same input gives the
-//! same output, and the same view and plan again change nothing.
+//! Runs the tiers in order and builds the state for the next cycle. The same input always gives the same output, and
+//! repeating a cycle with unchanged observations does not change the plan.
 
 use crate::capacity;
 use crate::explain;
@@ -16,7 +16,7 @@ use crate::safety;
 use crate::work::Work;
 use tidegate_domain::{Accused, CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, State, WeightSnapshot};
 
-/// Judges, plans and explains. Pure: everything it knows stands in `input`.
+/// Evaluates health, plans and explains the result. Depends only on `input`.
 #[must_use]
 pub fn cycle(input: &CycleInput) -> CycleOutput {
     let CycleInput { fleet, mask, state, view, now } = input;
@@ -30,7 +30,7 @@ pub fn cycle(input: &CycleInput) -> CycleOutput {
     CycleOutput { verdicts, ..output }
 }
 
-/// The cycle behind the verdicts, which it does not copy into its output.
+/// The part of the cycle after health evaluation. Its output does not include the verdicts.
 pub(crate) fn decide(q: Question) -> CycleOutput {
     let mut output = plan_weights(q);
     if !q.fleet.kubernetes.clusters.is_empty() {
@@ -46,7 +46,8 @@ pub(crate) fn plan_weights(q: Question) -> CycleOutput {
     if !over || !output.report.moves.is_empty() {
         return output;
     }
-    // Regions that need no ramp any more were still taken for returning: the same view again would plan otherwise.
+    // Some regions that no longer need a ramp were still treated as returning. Plan again now, or the next cycle would
+    // give a different plan for the same observations.
     let state = State { returning: output.state.returning, ..q.state.clone() };
     plan_once(Question { state: &state, ..q })
 }
@@ -104,8 +105,8 @@ fn plan_once(q: Question) -> CycleOutput {
     CycleOutput { state, verdicts: Vec::new(), report, wake: work.wake }
 }
 
-/// The paced tiers. Who found only places that would not do may leave for one that needs no ramp by now, as the same view again
-/// would let it.
+/// Runs the paced tiers, and repeats them when a region no longer needs a ramp. A split that had no usable destination
+/// can then move there now, as it would in the next cycle.
 fn pace_all(ground: &mut Ground, work: &mut Work) {
     pace::run(ground, work);
     while ground.returning.contains(&true)
@@ -115,7 +116,7 @@ fn pace_all(ground: &mut Ground, work: &mut Work) {
     }
 }
 
-/// By class: its last move, and its last that was not economic.
+/// By class: the time of the last move, and of the last non-economic move.
 fn last_moves(q: &Question, moves: &[Move]) -> (Vec<Option<Mono>>, Vec<Option<Mono>>) {
     let (mut moved, mut forced) = (q.state.moved.clone(), q.state.forced.clone());
     moved.resize(q.fleet.classes.len(), None);
@@ -129,11 +130,11 @@ fn last_moves(q: &Question, moves: &[Move]) -> (Vec<Option<Mono>>, Vec<Option<Mo
     (moved, forced)
 }
 
-/// Plans from before Downs that are kept at most: beyond that the second is forgotten, never the one that is used.
+/// Maximum number of pre-Down snapshots. Beyond that the second is dropped, because the first is the one in use.
 const SNAPSHOTS_MAX: usize = 8;
 
-/// The plans from before the Downs of the doubt window: one is taken at every Down that finds other weights than the
-/// one before it, and dropped when the window has left the Down behind. The first is the one to fall back to.
+/// Snapshots of the plan from before each Down in the mass-failure window. One is taken at each Down if the weights
+/// changed since the previous one, and is dropped when that Down leaves the window. The first is the fallback.
 fn before_downs(q: &Question) -> Vec<WeightSnapshot> {
     let downs = &q.judged.recent_downs;
     let Some(first) = downs.iter().map(|d| d.1).min() else { return Vec::new() };

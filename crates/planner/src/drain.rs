@@ -1,6 +1,6 @@
-//! What a drain would do, before it is asked for: the steps and the last split, or why it is refused.
+//! Previews a drain before it is requested: its steps and final plan, or why it would be refused.
 //!
-//! Owns the preview. Refuses nothing by taste: each refusal names the rule and what would lift it.
+//! Every refusal names the rule behind it and the remedy.
 
 use crate::cycle::plan_weights;
 use crate::health::Judgement;
@@ -15,81 +15,78 @@ use tidegate_domain::{
 /// One step of a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DrainStep {
-    /// After the drain begins.
+    /// Time since the start of the drain.
     pub after: Millis,
-    /// What moves.
     pub moves: Vec<Move>,
 }
 
-/// What a drain would do if nothing else happened meanwhile.
+/// The effect of a drain, assuming that nothing else changes meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DrainPreview {
-    /// In order; none: the place carries nothing now.
+    /// The steps in order. Empty if the location carries no traffic.
     pub steps: Vec<DrainStep>,
     /// The plan after the last step.
     pub plan: Plan,
-    /// Its explanation.
+    /// The explanation of that plan.
     pub report: Report,
 }
 
-/// Why a drain is refused. Nothing changed.
+/// The reason a drain is refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DrainRefusal {
-    /// There is no plan yet to drain from. Asking again later helps.
+    /// There is no plan yet. Retry later.
     NoPlan,
-    /// A class would have no place left.
+    /// A class would have no region left.
     NoPlaceLeft {
         /// `service/class`.
         class: String,
-        /// Group.
+        /// The client group.
         group: String,
     },
-    /// No other place of a class is known to be healthy: there are no verdicts. Asking again when there are helps.
+    /// No other region of a class is known to be healthy, because there are no verdicts. Retry once there are.
     NothingKnown {
         /// `service/class`.
         class: String,
-        /// Group.
+        /// The client group.
         group: String,
     },
-    /// Fewer regions would serve than the assertion asks.
+    /// Fewer regions would serve than `minRegionsOn` requires.
     TooFewRegions {
         /// `service/class`.
         class: String,
-        /// How many must.
+        /// The required number of regions.
         keep: usize,
-        /// How many would.
+        /// The number that would remain.
         left: usize,
     },
-    /// The other places cannot hold what is there without shedding.
+    /// The other regions cannot take the load without shedding.
     DoesNotFit {
         /// `service/class`.
         class: String,
-        /// Group.
+        /// The client group.
         group: String,
         /// Basis points of its weights that would stay behind.
         left_bps: u32,
     },
-    /// A rule or a person holds every paced move now.
+    /// A rule or an operator is blocking all paced moves.
     Held {
-        /// What holds it, as a sentence.
+        /// A message that describes the blocker.
         why: String,
     },
 }
 impl fmt::Display for DrainRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoPlan => f.write_str("there is no plan yet; ask again when the first verdicts stand"),
+            Self::NoPlan => f.write_str("there is no plan yet; retry after the first health verdicts"),
             Self::NoPlaceLeft { class, group } => {
                 write!(
                     f,
-                    "{class} for {group} would have no healthy, permitted place left; restore a drained place, or wait \
-                     until another one is healthy"
+                    "{class} for {group} would have no healthy, permitted region left; restore a drained region, or wait until another one is healthy"
                 )
             }
             Self::NothingKnown { class, group } => write!(
                 f,
-                "no other place of {class} for {group} is known to be healthy: too few vantages report to judge; ask \
-                 again when probers report from two providers"
+                "no other region of {class} for {group} is known to be healthy: too few vantages are reporting; retry when probers report from two providers"
             ),
             Self::TooFewRegions { class, keep, left } => write!(
                 f,
@@ -98,12 +95,11 @@ impl fmt::Display for DrainRefusal {
             ),
             Self::DoesNotFit { class, group, left_bps } => write!(
                 f,
-                "the other places cannot hold {class} for {group}: {}.{:02} % would stay behind; add capacity, lower \
-                 the demand or drain less",
+                "the other regions cannot hold {class} for {group}: {}.{:02} % would stay behind; add capacity, lower the demand or drain less",
                 left_bps / 100,
                 left_bps % 100
             ),
-            Self::Held { why } => write!(f, "no voluntary move is made now: {why}; ask again when that is over"),
+            Self::Held { why } => write!(f, "voluntary moves are blocked: {why}; retry when that has ended"),
         }
     }
 }
@@ -112,11 +108,11 @@ impl std::error::Error for DrainRefusal {}
 /// More steps than any drain needs at the smallest sensible cap.
 const STEPS_MAX: usize = 128;
 
-/// Plays a drain forward on the verdicts that stand, and tells its steps.
+/// Simulates a drain under the current verdicts and returns its steps.
 ///
 /// # Errors
-/// When the drain would leave a class without a place, break an assertion, need shedding, or is held by a rule or a
-/// person now.
+/// When the drain would leave a class without a region, violate a safety rule or require shedding, or when a rule or an
+/// operator currently blocks it.
 pub fn drain_check(
     fleet: &Fleet,
     mask: &Mask,
@@ -132,7 +128,7 @@ pub fn drain_check(
     view.intents.drains.push(lasting);
     let mut state = state.clone();
     let Some(first) = state.plan.clone() else { return Err(DrainRefusal::NoPlan) };
-    // Pods are started for a drain, so their present number does not refuse it.
+    // A drain starts the pods that it needs, so the current pod count is no reason to refuse it.
     let (judged, assume) = (Judgement::remembered(&state), Assume::PodsStarted);
     leaves_enough(&Ground::lay(Question { fleet, mask, state: &state, view: &view, judged: &judged, now, assume }))?;
     let inside = |s: &ClassSplit, r: RegionIx| covers(fleet, drain, s.class, r);
@@ -180,7 +176,7 @@ fn covers(fleet: &Fleet, drain: &Drain, class: ClassIx, region: RegionIx) -> boo
     inside && drain.service.is_none_or(|s| s == fleet.classes[class.at()].service)
 }
 
-/// The split that still stands most inside, and how much.
+/// The split with the largest share still in the drained location, and that share.
 fn rest(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool) -> Option<(ClassIx, GroupIx, u32)> {
     let left = |s: &ClassSplit| -> u32 {
         s.weights.iter().filter(|w| inside(s, w.region)).map(|w| u32::from(w.share.get())).sum()
@@ -189,14 +185,14 @@ fn rest(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool) -> Option<(
     each.max_by_key(|(c, g, left)| (*left, std::cmp::Reverse((*c, *g))))
 }
 
-/// A rule or person, not the pace, that holds the split.
+/// Describes a rule or operator action that blocks the split. Normal pacing does not count.
 fn held(fleet: &Fleet, report: &Report, class: ClassIx, group: GroupIx) -> Option<String> {
     let split = report.splits.iter().find(|s| (s.class, s.group) == (class, group))?;
     let holds = |w: &&Reason| matches!(w, Reason::Frozen { .. } | Reason::RampHeld | Reason::ApiTrouble { .. });
     split.waits.iter().find(holds).map(|w| crate::why::sentence(w, fleet))
 }
 
-/// Every class keeps a place, and as many as the assertion asks.
+/// Checks that every class keeps at least one region, and as many as `minRegionsOn` requires.
 fn leaves_enough(g: &Ground) -> Result<(), DrainRefusal> {
     for split in &g.sequence {
         let lawful = || (0..g.regions).map(RegionIx::from).filter(|r| g.may(*split, *r, MoveKind::Voluntary));

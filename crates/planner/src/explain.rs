@@ -1,4 +1,4 @@
-//! Why, and why not: the report of a cycle. Owns no decision; reads what the tiers did.
+//! Builds a cycle's report from the results of the tiers. Makes no decisions.
 
 use crate::ledger::quantum;
 use crate::place::{Case, Ground, Stand};
@@ -55,7 +55,7 @@ fn held_by(g: &Ground, split: usize) -> Reason {
     }
 }
 
-/// Per service × region: what is left of the slow way up, where it has begun.
+/// Per service × region: when recovery will complete, if it has begun.
 fn coming_up(g: &Ground) -> Vec<Option<Mono>> {
     let f = g.q.fleet;
     let mut up = vec![None; f.services.len() * g.regions];
@@ -69,7 +69,8 @@ fn coming_up(g: &Ground) -> Vec<Option<Mono>> {
     up
 }
 
-/// One for each place of the split, with the most common reason: a large report has a million, and they are written where they stay.
+/// One entry per region of the split, initialised with the most common reason. A large report has a million entries, so
+/// they are updated in place.
 fn entries(g: &Ground, split: usize, after: &ClassSplit) -> Vec<RegionReport> {
     let idle =
         |r: usize| RegionReport { region: r.into(), disposition: Disposition::Idle, reasons: Reason::Dearer.into() };
@@ -102,7 +103,7 @@ fn give_reasons(g: &Ground, work: &Work, split: usize, rings: (u16, u16), entry:
     }
 }
 
-/// Why the class can never be there, as things are configured and judged by policy.
+/// The reason that configuration or policy excludes the class from the region, if any.
 #[inline]
 fn closed(g: &Ground, split: usize, region: RegionIx) -> Option<Reason> {
     let f = g.q.fleet;
@@ -122,7 +123,7 @@ fn denied(g: &Ground, split: usize, region: RegionIx, kind: MoveKind) -> Reason 
     Reason::DeniedByPolicy { kind, reason }
 }
 
-/// Why a region carries what it carries.
+/// The reasons for a region's current share.
 fn carries(g: &Ground, split: usize, region: RegionIx) -> Vec<Reason> {
     let place = g.place(split, region);
     let mut reasons = Vec::with_capacity(1);
@@ -147,7 +148,7 @@ fn carries(g: &Ground, split: usize, region: RegionIx) -> Vec<Reason> {
     reasons
 }
 
-/// What keeps every move from a place that is lawful.
+/// The reason that no move may go to a permitted region, if any.
 #[inline]
 fn shut(g: &Ground, split: usize, region: RegionIx) -> Option<Reason> {
     let place = g.place(split, region);
@@ -162,7 +163,7 @@ fn shut(g: &Ground, split: usize, region: RegionIx) -> Option<Reason> {
     place.drain.map(|id| Reason::Drained { id }).or_else(|| kind.map(|kind| denied(g, split, region, kind)))
 }
 
-/// Why a place that takes no economic move does not.
+/// The reason a region accepts no economic move.
 pub(crate) fn unwelcome(g: &Ground, split: usize, region: RegionIx) -> Reason {
     let frozen = g.place(split, region).frozen.then(|| Reason::ApiTrouble { provider: g.q.fleet.provider_of(region) });
     closed(g, split, region)
@@ -172,7 +173,7 @@ pub(crate) fn unwelcome(g: &Ground, split: usize, region: RegionIx) -> Reason {
         .unwrap_or(Reason::SafetyFirst)
 }
 
-/// Why no more fits there.
+/// The reason no more load fits in a region.
 pub(crate) fn full(g: &Ground, split: usize, region: RegionIx) -> Reason {
     match g.place(split, region) {
         place if place.evicted > 0 => Reason::Evicted { endpoints: place.evicted, of: place.total },
@@ -186,7 +187,7 @@ pub(crate) fn full(g: &Ground, split: usize, region: RegionIx) -> Reason {
     }
 }
 
-/// Why a region that could carry does not. `near` and `far`: the rings between which the split stands.
+/// The reason a usable region carries nothing. `near` and `far` are the nearest and farthest rings that the split uses.
 #[inline]
 fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, (near, far): (u16, u16)) -> Reason {
     let place = g.place(split, region);
@@ -229,7 +230,7 @@ fn limit(g: &Ground, split: usize, region: RegionIx) -> u64 {
     u64::try_from(g.backend_limit(split, region, false) / 100_000_000).unwrap_or(u64::MAX)
 }
 
-/// Names the widest verdict that stands against the place.
+/// Names the broadest verdict against the region.
 fn unfit(g: &Ground, split: usize, region: RegionIx, health: Health) -> Reason {
     let f = g.q.fleet;
     let service = g.service_of(split);
@@ -237,7 +238,7 @@ fn unfit(g: &Ground, split: usize, region: RegionIx, health: Health) -> Reason {
         return full(g, split, region);
     }
     let blame = g.q.judged.blamed.iter().find(|b| (b.service, b.region) == (service, region));
-    // What fails as a whole and is too large to be left at once is Degraded by the same word.
+    // A region that fails passive checks but is too large to evacuate at once is Degraded on the same evidence.
     let says = |b: &Blame| b.health == health || (b.health == Health::Down && health == Health::Degraded);
     if let Some(b) = blame.filter(|b| says(b) && !g.region_is_down(region)) {
         let (against, edges) = (b.against, b.edges);
@@ -254,7 +255,7 @@ fn unfit(g: &Ground, split: usize, region: RegionIx, health: Health) -> Reason {
     let accused = if health == Health::Down && provider_down {
         Accused::Provider(provider)
     } else if health == Health::Down && !g.region_is_down(region) {
-        // only this service's endpoints are: name the first
+        // Only this service's endpoints are down, so name the first one.
         Accused::Endpoint(g.place(split, region).first)
     } else {
         Accused::Region(region)
@@ -262,10 +263,11 @@ fn unfit(g: &Ground, split: usize, region: RegionIx, health: Health) -> Reason {
     Reason::Unfit { accused, health }
 }
 
-/// The evidence that a gray place is so for its user path: by the region's verdict, or where that is well by the service's own.
+/// The evidence that a region is gray because of its user path, from the region's verdict or, if that is healthy, from
+/// the service's endpoints.
 fn by_user_path(g: &Ground, service: ServiceIx, region: RegionIx) -> Option<Reason> {
     let (endpoints, verdicts) = (&g.q.fleet.endpoints, &g.q.judged.verdicts);
-    // Endpoints come last; a question of what if has no verdicts.
+    // Endpoint verdicts come last. A what-if query has no verdicts.
     let (places, own) = verdicts.split_at(verdicts.len().checked_sub(endpoints.len())?);
     let gray = |v: &&Verdict| v.health == Health::Degraded;
     let of_region = places.iter().filter(gray).find(|v| v.accused == Accused::Region(region));
@@ -278,7 +280,7 @@ fn by_user_path(g: &Ground, service: ServiceIx, region: RegionIx) -> Option<Reas
     (against > 0).then_some(Reason::UserPath { against, eligible: verdict.eligible })
 }
 
-/// The evidence that the split's clients do not reach the region.
+/// The evidence that the split's clients cannot reach the region.
 fn not_reached(g: &Ground, split: usize, region: RegionIx) -> Reason {
     let from = PathFrom::Group(g.group_of(split));
     let path = g.q.judged.paths.iter().find(|p| p.from == from && p.to == region);
@@ -307,7 +309,7 @@ fn moved(g: &Ground, work: &Work, split: usize, after: &ClassSplit) -> Option<Mo
         .map(|w| w.region)
         .filter(|r| r.at() < g.regions)
         .max_by_key(|r| (old[r.at()].saturating_sub(new[r.at()]), std::cmp::Reverse(r.at())))?;
-    // what is newly shed moves too; a paced step sheds nothing but rounding
+    // Newly shed load also counts as moved. A paced step sheds only through rounding.
     let share = if kind == MoveKind::Safety { gained.max(lost) } else { gained };
     let winner = (0..g.regions).max_by_key(|r| (new[*r].saturating_sub(old[*r]), std::cmp::Reverse(*r)));
     let back = winner.map(RegionIx::from).filter(|r| {
@@ -327,7 +329,7 @@ fn moved(g: &Ground, work: &Work, split: usize, after: &ClassSplit) -> Option<Mo
     Some(Move { class: after.class, group: after.group, kind, share: Bps::clamped(u64::from(share)), cause })
 }
 
-/// `back`: the place that gains most, where it was Down or drained before.
+/// `back` is the region that gains the most, if it was previously Down or drained.
 fn lost_because(
     g: &Ground,
     split: usize,
@@ -364,7 +366,7 @@ fn lost_because(
     }
 }
 
-/// Regions that have been Unknown: since when, and when that becomes an alarm.
+/// Each Unknown region, with the time at which it raises an alarm.
 pub(crate) fn unknown_since(g: &Ground) -> Vec<(RegionIx, Mono)> {
     let alarm = g.q.fleet.rules.unknown_alarm;
     let holds = |r: usize| g.order.first().is_some_and(|o| o.contains(&RegionIx::from(r)));

@@ -1,14 +1,15 @@
-//! What is owed a return: places that were lost and have to be filled again, and shares that splits lost with them.
+//! Tracks pending failback: regions that must be refilled after an outage or drain, and the shares that splits lost
+//! there.
 //!
-//! Owns that memory. Refuses to move anything: the paced tiers ask it.
+//! This module moves nothing itself; the paced tiers query it.
 
 use crate::place::{Case, Ground, Stand};
 use crate::work::Work;
 use tidegate_domain::{Bps, Displaced, MoveKind, RegionIx};
 
-/// What the tiers have taken from splits and the splits have not got back: everything that the safety tier moved, and
-/// what left a drained or Degraded place. It is over when the share is there again, or when nothing is lost anywhere and the split's
-/// goal does not want it though there is room.
+/// The shares that splits have lost and not regained: everything that the safety tier moved, and everything that left a
+/// drained or Degraded region. An entry ends when the share is back, or when no region is unavailable and the split's
+/// goal does not want the share despite headroom.
 pub(crate) fn displaced(g: &Ground, work: &Work) -> Vec<Displaced> {
     let mut owed: Vec<Displaced> = g.q.state.displaced.iter().copied().filter(|d| is_owed(g, work, d)).collect();
     for split in g.sequence.iter().copied() {
@@ -40,19 +41,19 @@ fn is_owed(g: &Ground, work: &Work, d: &Displaced) -> bool {
     let has = work.now.get(split, d.region);
     let wanted = work.goal.as_ref().is_some_and(|goal| goal.get(split, d.region) > has);
     let room = || work.now.room(g, split, d.region, 1) > 0;
-    // A gray place wants nothing while it is so.
+    // The goal gives a gray region nothing, so keep the entry until it recovers.
     let ails = || g.place(split, d.region).stand == Stand::Slow;
     has < d.share.get() && (wanted || g.any_away || ails() || !room())
 }
 
-/// Regions that are Down or drained and carry nothing fill by ramp later, as do those that a drain of one service has
-/// emptied of it; those that a ramp has filled do so no longer.
+/// The regions that must later be refilled by a ramp: those that are Down or drained and carry nothing, and those
+/// emptied by a single-service drain. A region leaves the list once a ramp has filled it.
 pub(crate) fn returning(g: &Ground, work: &Work) -> Vec<RegionIx> {
     if !g.any_away && g.q.state.returning.is_empty() {
         return Vec::new();
     }
     let mut carried = vec![false; g.regions];
-    // a split that is still being refused something goes on filling its returning places step by step
+    // A split that is still shedding keeps filling its returning regions step by step.
     let mut filling = vec![false; g.regions];
     for split in &g.sequence {
         for (r, b) in work.now.row(*split).iter().enumerate() {
@@ -61,7 +62,7 @@ pub(crate) fn returning(g: &Ground, work: &Work) -> Vec<RegionIx> {
         }
     }
     let mut used = vec![(0_usize, 0_usize); g.regions];
-    // nobody can tell yet what a place will take that is frozen, or of which nothing is known: after a restart that is every one
+    // It is not yet known how much a frozen or Unknown region will take. After a restart, every region is Unknown.
     let mut untold = vec![true; g.regions];
     let mut emptied = vec![false; g.regions];
     let mut kept = vec![false; g.backends.count() * g.regions];

@@ -1,9 +1,9 @@
-//! Does the problem follow the traffic? Before each step away from a gray place what the edges find failing at the
-//! receivers is held against what they found failing where the traffic came from; and who received is remembered, by which
-//! `health::followed` tells afterwards whether it came along.
+//! Checks whether a problem follows the traffic. Before each step away from a gray region, the error rate that edges
+//! see at the receivers is compared with that at the origin. The receivers are recorded, so that `health::followed` can
+//! tell later whether the problem moved with the traffic.
 //!
-//! Owns that comparison and that memory. Refuses to blame: `health::traffic` does, and where all that is measured errs it
-//! blames nobody anew.
+//! Passive health check failures themselves are detected in `health::traffic`, which records no new one when every
+//! measured region has errors.
 
 use crate::health::ERRORS_MIN;
 use crate::ledger::changed;
@@ -11,14 +11,14 @@ use crate::place::{Ground, Stand};
 use crate::work::Work;
 use tidegate_domain::{Blame, Bps, Health, Received, RegionIx, ServiceIx, Traffic};
 
-/// The receiver at which at least half of the origin's excess is seen, or that is slow as the origin is, in words.
+/// Describes a receiver that shows at least half of the origin's excess error rate, or that is slow like the origin.
 ///
-/// INVARIANT: no step of a drain or away from a gray place goes there while the origin is blamed or was so lately
-/// (`tests/traffic.rs`, `no_step_goes_where_half_as_much_fails`).
+/// INVARIANT: no step of a drain, or away from a gray region, goes to such a receiver while the origin is failing
+/// passive checks or recently was (`tests/traffic.rs`, `no_step_goes_where_half_as_much_fails`).
 pub(crate) fn follows(g: &Ground, split: usize, losses: &[RegionIx], gains: &[RegionIx]) -> Option<String> {
     let service = g.service_of(split);
-    // One that is over counts too while it is remembered: its endpoints rise later than that. One that is Down is left at once, but
-    // where it is too large for that.
+    // A failure that has ended still counts while it is stored, because its endpoints recover later than that. A Down
+    // region is evacuated at once, unless it is too large for that.
     let by_steps =
         |b: &Blame| b.health != Health::Down || g.place_of(g.backend_of(split), b.region).stand == Stand::Slow;
     let is_origin = |b: &&Blame| b.service == service && by_steps(b) && losses.contains(&b.region);
@@ -27,7 +27,8 @@ pub(crate) fn follows(g: &Ground, split: usize, losses: &[RegionIx], gains: &[Re
     errors_follow(g, service, &erring, gains).or_else(|| slowness_follows(g, service, slow.first()?, gains))
 }
 
-/// Who took what left the places that are blamed, this time and before. Forgotten with the blame, and with what followed.
+/// The regions that took over traffic from regions failing passive checks, in this cycle or earlier. An entry is
+/// dropped once its failure and any followed failure are gone.
 pub(crate) fn received(g: &Ground, work: &Work) -> Vec<Received> {
     let judged = g.q.judged;
     let blamed = |r: &Received| judged.blamed.iter().any(|b| (b.service, b.region) == (r.service, r.from));
@@ -54,19 +55,19 @@ pub(crate) fn received(g: &Ground, work: &Work) -> Vec<Received> {
     all
 }
 
-/// What part of the requests the edges see failing there.
+/// The error rate that edges see in a region.
 fn failing(g: &Ground, service: ServiceIx, region: RegionIx) -> Bps {
     let (issued, errors) = measured(g, service, region);
     if issued == 0 { Bps::ZERO } else { Traffic::rate(issued, errors) }
 }
 
-/// Requests that the edges sent there, and of these, failures.
+/// Requests sent to a region, and how many of them failed.
 fn measured(g: &Ground, service: ServiceIx, region: RegionIx) -> (u64, u64) {
     let of = g.q.view.traffic.iter().filter(|t| (t.service, t.region) == (service, region));
     of.fold((0, 0), |sum: (u64, u64), t| (sum.0.saturating_add(t.issued), sum.1.saturating_add(t.errors)))
 }
 
-/// The receiver that errs at least half as much as the worst origin.
+/// Describes a receiver whose error rate is at least half that of the worst origin.
 fn errors_follow(g: &Ground, service: ServiceIx, origins: &[&Blame], gains: &[RegionIx]) -> Option<String> {
     let f = g.q.fleet;
     let origin = origins.iter().max_by_key(|b| b.rate)?;
@@ -82,7 +83,7 @@ fn errors_follow(g: &Ground, service: ServiceIx, origins: &[&Blame], gains: &[Re
     ))
 }
 
-/// The receiver that most of its edges find slow too.
+/// Describes a receiver that most of its edges also find slow.
 fn slowness_follows(g: &Ground, service: ServiceIx, origin: &Blame, gains: &[RegionIx]) -> Option<String> {
     let f = g.q.fleet;
     let measured = |r: RegionIx| {

@@ -5,13 +5,13 @@ use crate::place::{Case, Ground, Place};
 use crate::ruled;
 use tidegate_domain::{MoveKind, RegionIx};
 
-/// The layout that configuration, health and demand ask for, with nothing to move away from but what is pinned: the
-/// goal of the economic tier.
+/// The goal of the economic tier: the ideal layout for the configuration, health and demand, keeping only the pinned
+/// shares of the current one.
 pub(crate) fn target(g: &Ground, now: &Ledger) -> Ledger {
     target_for(g, now, Receivers::Goal)
 }
 
-/// The same as if no provider's API were in trouble.
+/// Like [`target`], but ignoring API impairments.
 pub(crate) fn thawed_target(g: &Ground, now: &Ledger) -> Ledger {
     target_for(g, now, Receivers::Thawed)
 }

@@ -1,6 +1,6 @@
-//! How much goes where: a ledger of loads over all classes and groups, and the passes that fill it.
+//! The ledger of load by split and region, and the passes that fill it.
 //!
-//! Owns the arithmetic of shares, room and shedding. Refuses to decide when or why: the tiers call it.
+//! This module does the arithmetic of shares, headroom and shedding. The tiers decide when and why to use it.
 
 use crate::place::{Case, Ground, Place, Stand};
 use crate::pods::Load;
@@ -8,18 +8,18 @@ use crate::previous::comes_back;
 use std::collections::BTreeSet;
 use tidegate_domain::{Bps, ClassSplit, Health, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
-/// A shed class fills again only where it gains so much at once: below, it would twitch with every rounding.
+/// A shed class is refilled only if it gains at least this many basis points. Smaller gains would flap with rounding.
 const WORTH_FILLING: u16 = 100;
-/// What a further region gets where the assertion asks for more regions than load alone fills.
+/// The share that an extra region gets when `minRegionsOn` requires more regions than the load alone would use.
 pub(crate) const FOOTHOLD: u16 = 500;
 
-/// Basis points of each split's *demand* per region, and the part that nobody takes.
+/// Basis points of each split's *demand* per region, and the part that no region takes.
 #[derive(Debug, Clone)]
 pub(crate) struct Ledger {
     regions: usize,
     /// Split × region.
     bps: Vec<u16>,
-    /// Per split: not placed. After the safety tier: shed.
+    /// Per split: the unplaced share. After the safety tier, this is what is shed.
     pub(crate) loose: Vec<u16>,
     /// Per region, all services.
     load: Vec<Load>,
@@ -29,33 +29,34 @@ pub(crate) struct Ledger {
     is_goal: bool,
 }
 
-/// Which places a pass may fill.
+/// Selects the regions that a pass may fill.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pass {
     pub(crate) kind: MoveKind,
-    /// Keep to the provider's share.
+    /// Respect the class's maximum provider share.
     pub(crate) capped: bool,
     pub(crate) to: Receivers,
 }
 
-/// Who receives.
+/// The kinds of region that may receive load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Receivers {
-    /// Fit places that have not to be ramped up.
+    /// Healthy regions that need no ramp.
     Settled,
-    /// Fit places that fill by ramp.
+    /// Healthy regions that must be filled by a ramp.
     Returning,
-    /// Both.
+    /// All healthy regions.
     Fit,
-    /// Both, and those to which a person has given leave to return: a voluntary move there need not be economic.
+    /// All healthy regions. For those that an operator restored, a voluntary move is enough, even if an economic one is
+    /// not allowed.
     Goal,
-    /// As [`Self::Goal`], as if no provider's API were in trouble: to tell what that holds.
+    /// Like [`Self::Goal`], but ignoring API impairments, to find out which moves they block.
     Thawed,
-    /// Fit places and those of which nothing is known yet: for a first plan.
+    /// Healthy and Unknown regions, for a first plan.
     Unjudged,
-    /// Degraded places.
+    /// Degraded regions.
     Slow,
-    /// All but drained ones: nothing better is left.
+    /// Any undrained region, as a last resort.
     Any,
 }
 
@@ -85,14 +86,14 @@ impl Ledger {
     pub(crate) fn backend_load(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
         self.backend_load[g.backend_of(split) * self.regions + region.at()]
     }
-    /// Puts `amount` on a region, whatever the limit says.
+    /// Adds `amount` to a region, ignoring its limit.
     pub(crate) fn put(&mut self, g: &Ground, split: usize, region: RegionIx, amount: u16) {
         let load = quantum(g, split) * Load::from(amount);
         self.bps[split * self.regions + region.at()] += amount;
         self.load[region.at()] += load;
         self.backend_load[g.backend_of(split) * self.regions + region.at()] += load;
     }
-    /// Takes up to `amount` from a region; returns what was there to take.
+    /// Removes up to `amount` from a region, and returns the amount removed.
     pub(crate) fn take(&mut self, g: &Ground, split: usize, region: RegionIx, amount: u16) -> u16 {
         let at = split * self.regions + region.at();
         let taken = amount.min(self.bps[at]);
@@ -102,12 +103,12 @@ impl Ledger {
         self.backend_load[g.backend_of(split) * self.regions + region.at()] -= load;
         taken
     }
-    /// How many basis points of the split's demand still fit there, up to `want`.
+    /// How many basis points of the split's demand still fit in the region, up to `want`.
     #[inline]
     pub(crate) fn room(&self, g: &Ground, split: usize, region: RegionIx, want: u16) -> u16 {
         self.headroom(g, split, region, want, self.is_goal)
     }
-    /// The same once every obtainable pod is ready.
+    /// Like [`Self::room`], once every obtainable pod is ready.
     pub(crate) fn goal_room(&self, g: &Ground, split: usize, region: RegionIx, want: u16) -> u16 {
         self.headroom(g, split, region, want, true)
     }
@@ -120,7 +121,7 @@ impl Ledger {
         let room = self.free_load(g, split, region, goal);
         if room >= one * Load::from(want) { want } else { (room / one) as u16 }
     }
-    /// What the split's service may still put there.
+    /// The load that the split's service may still add to the region.
     #[inline]
     pub(crate) fn free(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
         self.free_load(g, split, region, self.is_goal)
@@ -130,8 +131,8 @@ impl Ledger {
         let all = g.limit[region.at()].saturating_sub(self.load[region.at()]);
         all.min(g.backend_limit(split, region, goal).saturating_sub(self.backend_load(g, split, region)))
     }
-    /// Puts `want`, the loose part of the split, where all that is loose of its class fits, beside the rest of it if that can be.
-    /// Returns what was placed: all or nothing.
+    /// Places `want`, the split's unplaced share, in one region that can hold all unplaced load of the class,
+    /// preferring a region that the class already uses. Returns the amount placed: all or nothing.
     pub(crate) fn fill_one(&mut self, g: &Ground, split: usize, want: u16, pass: Pass) -> u16 {
         let class = || g.class_of(split).at() * g.groups..(g.class_of(split).at() + 1) * g.groups;
         let loose: Load = class().map(|s| quantum(g, s) * Load::from(self.loose[s])).sum();
@@ -141,8 +142,9 @@ impl Ledger {
         self.put(g, split, *region, want);
         want
     }
-    /// Spreads up to `want` over the nearest places without a notice of eviction, by the room of each; returns what was placed.
-    /// Evictions come in storms: if all fled to the cheapest place, they would fill the pool that is likely to go next.
+    /// Spreads up to `want` over the nearest regions without an eviction notice, in proportion to their headroom, and
+    /// returns the amount placed. Evictions come in bursts, so moving everything to the cheapest region would fill the
+    /// pool that is likely to be evicted next.
     pub(crate) fn scatter(&mut self, g: &Ground, split: usize, want: u16, pass: Pass) -> u16 {
         let max = g.q.fleet.classes[g.class_of(split).at()].provider_share_max.get();
         let may = |now: &Self, r: RegionIx| now.room(g, split, r, max.saturating_sub(now.provider_share(g, split, r)));
@@ -160,14 +162,14 @@ impl Ledger {
         }
         want - left
     }
-    /// How far a region is over what the split's service may keep there.
+    /// The load by which a region exceeds what the split's service may keep there.
     pub(crate) fn over(&self, g: &Ground, split: usize, region: RegionIx) -> Load {
         let backend = g.backend_of(split);
         let all = self.load[region.at()].saturating_sub(g.limit[region.at()]);
         let own = self.backend_load[backend * self.regions + region.at()];
         all.max(own.saturating_sub(g.keeping_limit(backend, region)))
     }
-    /// Fills up to `want` by the order of preference; returns what was placed.
+    /// Places up to `want` in order of preference, and returns the amount placed.
     pub(crate) fn fill(&mut self, g: &Ground, split: usize, want: u16, pass: Pass) -> u16 {
         if want == 0 {
             return 0;
@@ -192,14 +194,14 @@ impl Ledger {
         }
         want - left
     }
-    /// What the region's provider carries of the split.
+    /// The split's total share in the region's provider.
     pub(crate) fn provider_share(&self, g: &Ground, split: usize, region: RegionIx) -> u16 {
         let regions = &g.q.fleet.regions;
         let provider = regions[region.at()].provider;
         let row = self.row(split).iter().zip(regions);
         row.filter(|(_, r)| r.provider == provider).map(|(b, _)| *b).sum()
     }
-    /// Gives the split the footholds that the assertion asks for, out of its largest share.
+    /// Moves small shares out of the split's largest one until it uses as many regions as `minRegionsOn` requires.
     pub(crate) fn spread(&mut self, g: &Ground, split: usize, pass: Pass) {
         let stays = |p: &Place| pinned(&Place { frozen: is_frozen(p, pass), ..*p });
         for region in g.ranked(split) {
@@ -219,7 +221,7 @@ impl Ledger {
             }
         }
     }
-    /// After the fill of a shed split: one basis point per region back, so that rounding cannot pass a limit.
+    /// After filling a shed split, takes back one basis point per region so that rounding cannot exceed a limit.
     pub(crate) fn round_down(&mut self, g: &Ground, split: usize) {
         for region in (0..g.regions).map(RegionIx::from) {
             if self.loose[split] > 0 && self.get(split, region) > 0 {
@@ -227,8 +229,8 @@ impl Ledger {
             }
         }
     }
-    /// What stood was taken for up to a basis point more than it was, and kept because it was not: a split that is written
-    /// anew must not stand on that.
+    /// Existing shares are rounded up by at most one basis point, and kept if their exact load fits. When a split is
+    /// rewritten, this removes that excess so that it does not become real load.
     pub(crate) fn shave(&mut self, g: &Ground, split: usize) {
         for region in (0..g.regions).map(RegionIx::from).filter(|r| g.place(split, *r).stand != Stand::Held) {
             let over = self.over(g, split, region);
@@ -237,7 +239,8 @@ impl Ledger {
             }
         }
     }
-    /// Whether what a split that stood still has gained over `row` of its `loose` part is worth a change.
+    /// Whether an otherwise unchanged split has gained enough over `row`, out of its `loose` share, to justify a
+    /// change.
     pub(crate) fn worth_filling(&self, g: &Ground, split: usize, row: &[u16], loose: u16, noise: &[Load]) -> bool {
         let gain = |r: usize| self.row(split)[r].saturating_sub(row[r]);
         let placed: u16 = (0..g.regions).map(gain).sum();
@@ -246,7 +249,7 @@ impl Ledger {
         let completes = placed == loose && g.backends.placement(g.backend_of(split)).is_some();
         completes || ((placed == loose || placed >= WORTH_FILLING) && (real || quantum(g, split) == 0))
     }
-    /// Per region: the room that rounding alone may leave: up to two basis points of every shed split there.
+    /// Per region: the headroom that rounding alone may leave, up to two basis points for each shed split there.
     pub(crate) fn noise(&self, g: &Ground) -> Vec<Load> {
         let mut noise = vec![0; g.regions];
         for split in g.sequence.iter().copied().filter(|s| self.loose[*s] > 0) {
@@ -256,7 +259,7 @@ impl Ledger {
         }
         noise
     }
-    /// A split that is shed no longer leaves no room to rounding.
+    /// Removes a split that is no longer shed from the rounding headroom in `noise`.
     pub(crate) fn quieten(&self, g: &Ground, split: usize, noise: &mut [Load]) {
         for (noise, has) in noise.iter_mut().zip(self.row(split)) {
             *noise -= if *has > 0 { 2 * quantum(g, split) } else { 0 };
@@ -270,12 +273,12 @@ pub(crate) fn quantum(g: &Ground, split: usize) -> Load {
     Load::from(g.demand[split]) * 10_000
 }
 
-/// What the split still has on drained places.
+/// The split's remaining share in drained regions.
 pub(crate) fn drained(g: &Ground, now: &Ledger, split: usize) -> u16 {
     on(g, now, split, |p| p.drain.is_some())
 }
 
-/// What the split has on such places.
+/// The split's share in the regions that match `such`.
 pub(crate) fn on(g: &Ground, now: &Ledger, split: usize, such: impl Fn(&Place) -> bool) -> u16 {
     now.row(split)
         .iter()
@@ -285,7 +288,7 @@ pub(crate) fn on(g: &Ground, now: &Ledger, split: usize, such: impl Fn(&Place) -
         .sum()
 }
 
-/// Who gained and who lost.
+/// The regions that gained share, and those that lost share.
 pub(crate) fn changed(before: &[u16], after: &[u16]) -> (Vec<RegionIx>, Vec<RegionIx>) {
     let all = || before.iter().zip(after).enumerate();
     let gained = all().filter(|(_, (b, a))| a > b).map(|(r, _)| RegionIx::from(r));
@@ -293,7 +296,7 @@ pub(crate) fn changed(before: &[u16], after: &[u16]) -> (Vec<RegionIx>, Vec<Regi
     (gained.collect(), lost.collect())
 }
 
-/// A place whose share only its own rule may change.
+/// Whether a region's share may be changed only by the rule that applies to its status.
 pub(crate) fn pinned(place: &Place) -> bool {
     match place.stand {
         Stand::Slow | Stand::Unsure | Stand::Cut | Stand::Held | Stand::Out => true,
@@ -301,7 +304,8 @@ pub(crate) fn pinned(place: &Place) -> bool {
     }
 }
 
-/// Whether a pass is kept from changing the place by its provider's API or its pods. A first plan is bound by nothing that stands.
+/// Whether an impaired provider API or the state of its pods prevents the pass from changing the region. A first plan
+/// is exempt.
 fn is_frozen(place: &Place, pass: Pass) -> bool {
     let frozen = place.frozen && pass.to != Receivers::Thawed;
     (frozen || place.pods_held) && pass.kind != MoveKind::Safety && pass.to != Receivers::Unjudged
@@ -333,12 +337,12 @@ pub(crate) fn receives(g: &Ground, split: usize, region: RegionIx, pass: Pass) -
     }
 }
 
-/// The standing plan as basis points of demand. A split that is not in it, or carries nothing, is fresh.
+/// The active plan as basis points of demand, and which splits are fresh: absent from the plan, or without weights.
 pub(crate) fn standing(g: &Ground) -> (Ledger, Vec<bool>) {
     of_plan(g, g.q.state.plan.as_ref())
 }
 
-/// The same for any plan.
+/// Like [`standing`], for any plan.
 pub(crate) fn of_plan(g: &Ground, plan: Option<&Plan>) -> (Ledger, Vec<bool>) {
     let mut ledger = Ledger::empty(g);
     let mut fresh = vec![true; g.splits()];
@@ -358,7 +362,7 @@ pub(crate) fn of_plan(g: &Ground, plan: Option<&Plan>) -> (Ledger, Vec<bool>) {
     (ledger, fresh)
 }
 
-/// The standing plan's loads, without any rounding.
+/// The active plan's loads, without rounding.
 pub(crate) struct Standing {
     load: Vec<Load>,
     backend_load: Vec<Load>,
@@ -381,7 +385,7 @@ impl Standing {
         }
         Self { load, backend_load }
     }
-    /// Whether the region is over what the split's service may keep there.
+    /// Whether the region exceeds what the split's service may keep there.
     pub(crate) fn is_over(&self, g: &Ground, split: usize, region: RegionIx) -> bool {
         let backend = g.backend_of(split);
         let own = self.backend_load[backend * g.regions + region.at()];
@@ -389,12 +393,12 @@ impl Standing {
     }
 }
 
-/// Puts a split's weights into the ledger; what rounding or unlawful places leave is loose.
+/// Adds a split's weights to the ledger. Whatever rounding or invalid regions leave over is unplaced.
 pub(crate) fn lay_weights(g: &Ground, ledger: &mut Ledger, split: usize, weights: &[Weight], shed: Bps) {
     let carried = 10_000 - u32::from(shed.get());
     let mut placed = 0_u16;
     for w in weights.iter().filter(|w| w.region.at() < g.regions) {
-        // rounded up: what stands may never be taken for less than it is
+        // Round up, so that existing load is never underestimated.
         let part = (u32::from(w.share.get()) * carried).div_ceil(10_000).min(u32::from(10_000 - placed)) as u16;
         ledger.put(g, split, w.region, part);
         placed += part;
@@ -402,7 +406,7 @@ pub(crate) fn lay_weights(g: &Ground, ledger: &mut Ledger, split: usize, weights
     ledger.loose[split] = if weights.is_empty() { 0 } else { 10_000 - placed };
 }
 
-/// The plan's form of one split.
+/// Converts one split to the form used in the plan.
 pub(crate) fn shares(g: &Ground, ledger: &Ledger, split: usize) -> (Serving, Vec<Weight>) {
     let amounts: Vec<u64> = ledger.row(split).iter().map(|b| u64::from(*b)).collect();
     let mut weights: Vec<Weight> = apportion(&amounts)
@@ -422,7 +426,7 @@ pub(crate) fn shares(g: &Ground, ledger: &Ledger, split: usize) -> (Serving, Vec
     (Serving::Routed { shed: Bps::clamped(u64::from(ledger.loose[split])) }, weights)
 }
 
-/// Where the data plane may go by itself: permitted, undrained places besides, by rings.
+/// The regions to which the data plane may fail over on its own: the other permitted, undrained ones, grouped by ring.
 pub(crate) fn spill(g: &Ground, split: usize, weights: &[Weight]) -> Vec<Vec<RegionIx>> {
     let mut order = Vec::with_capacity(g.regions);
     let plan = g.q.state.plan.as_ref().filter(|_| g.rises(g.service_of(split)));
@@ -443,7 +447,7 @@ pub(crate) fn spill(g: &Ground, split: usize, weights: &[Weight]) -> Vec<Vec<Reg
     order.chunk_by(|a, b| ring(a) == ring(b)).map(<[RegionIx]>::to_vec).collect()
 }
 
-/// The whole plan of a ledger. A split whose ledger row did not change keeps its standing weights to the basis point.
+/// Builds the complete plan from a ledger. A split whose row did not change keeps exactly its current weights.
 pub(crate) fn write(g: &Ground, before: &Ledger, after: &Ledger, rewrite: &[bool]) -> Plan {
     let mut splits = Vec::with_capacity(g.splits());
     for (split, rewrite) in rewrite.iter().enumerate() {
@@ -467,10 +471,12 @@ pub(crate) fn write(g: &Ground, before: &Ledger, after: &Ledger, rewrite: &[bool
     Plan { fleet: g.q.fleet.revision, splits, endpoints_out, replicas: Vec::new() }
 }
 
-/// Endpoints that are Down beside living siblings, or that the edges find worse than these, where the plan sends anyone. While
-/// a service is doubted, only those
-/// that were out already; and one that answers again is not taken out anew. One that was out stays out while nobody can
-/// tell what became of it: Unknown holds. But never the last of a place.
+/// The endpoints to exclude in regions that the plan uses: those that are Down or ejected as outliers while siblings
+/// are alive.
+///
+/// During a mass-failure hold, only endpoints that were already excluded stay so. An endpoint that responds again is
+/// not newly excluded. An excluded endpoint stays excluded while it is Unknown. The last endpoint of a region is never
+/// excluded.
 fn endpoints_out(g: &Ground, splits: &[ClassSplit]) -> Vec<tidegate_domain::EndpointIx> {
     let f = g.q.fleet;
     let before = g.q.state.plan.as_ref().map(|p| p.endpoints_out.as_slice()).unwrap_or_default();

@@ -1,8 +1,8 @@
-//! `tidegate-kernel`: every decision, as pure functions over whole views.
+//! The planner: all of Tidegate's decisions, as pure functions of complete observations.
 //!
-//! Owns verdicts ([`health`]), placing, weighing, pacing, the report, the plan linter and the only door to acting
-//! ([`authorize`]). Refuses IO, async, clocks, chance, floats and formats: the same input gives the same output, bit for
-//! bit, which is what makes a decision replayable.
+//! It covers health verdicts ([`health`]), placement, cost evaluation, pacing, the report and the plan linter. A plan
+//! can only be acted on after passing [`authorize`]. The crate uses no I/O, async, clocks, randomness, floats or
+//! serialisation, so the same input gives bit-identical output and every decision can be replayed.
 
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 
@@ -42,5 +42,5 @@ pub use contingency::{Contingency, contingencies, gaps, single_losses, suppose, 
 pub use cycle::cycle;
 pub use drain::{DrainPreview, DrainRefusal, DrainStep, drain_check};
 
-/// The kernel's version, named by every decision: a replay is by the same version.
+/// The planner's version. Every decision records it, and must be replayed by the same version.
 pub const VERSION: &str = concat!("kernel-", env!("CARGO_PKG_VERSION"), "+", env!("TIDEGATE_KERNEL_SOURCE"));

@@ -1,7 +1,8 @@
-//! The plan linter: derives anew, from the input alone, what a plan may look like, and names every fault.
+//! The plan linter: derives from the input alone what a valid plan looks like, and reports every violation.
 //!
-//! Owns the last word before authorising. Refuses to share code with the planner: a mistake there must not hide here.
-//! What it believes from the cycle: the verdicts, and the alarms of doubt and all-down (the latter it verifies).
+//! It is the last check before a plan is authorised, and deliberately shares no code with the planner so that a bug
+//! there cannot hide here. From the cycle's output it trusts only the verdicts and the mass-failure alarms; it verifies
+//! all-down alarms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,53 +15,52 @@ mod limits;
 mod paces;
 mod pods;
 
-/// Which rule a plan breaks.
+/// The rule that a plan violates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Rule {
-    /// The plan is no plan: wrong revision, missing splits, weights that do not sum to 10,000.
+    /// The plan is malformed: wrong revision, missing splits, or weights that do not sum to 10,000.
     Shape,
     /// I6: weight or spill outside the permitted set.
     Permitted,
     /// I6: weight, gain or spill that policy denies.
     Policy,
-    /// Weight on a place that is Down, or that the clients do not reach.
+    /// Weight on a region that is Down, or that the clients cannot reach.
     Down,
     /// I8: a region above its limit.
     Limit,
-    /// A class is shed beside room, or before a lower class.
+    /// A class is shed although there is headroom, or before a lower-priority class.
     ShedOrder,
-    /// A drained place gains.
+    /// A drained region gains weight.
     Drain,
     /// I9: a paced step above the share cap or before the settle time.
     ShareCap,
-    /// I10: an economic move within minimum residency.
+    /// I10: an economic move within the dwell time.
     Residency,
-    /// E1, E2, I13: an economic move of a weighed class without fresh evidence that is enough.
+    /// E1, E2, I13: an economic move of a cost-managed class without enough fresh evidence.
     Evidence,
-    /// I16: a paced move in a freeze window, or with its switch off.
+    /// I16: a paced move in a freeze window, or while its automation is paused.
     Frozen,
-    /// I9: a paced move changes what a provider carries whose own API is in trouble.
+    /// I9: a paced move changes the share of a provider whose API is impaired.
     Api,
     /// I9: too few serving regions after a paced move.
     Assertion,
-    /// A change without a move on record, or a safety move without a cause.
+    /// A change without a reported move, or a safety move without a cause.
     Unexplained,
-    /// An endpoint left out that is neither Down nor worse than its siblings by the edges' word, or that has no living sibling.
+    /// An excluded endpoint that is neither Down nor an outlier, or that has no live sibling.
     Endpoints,
     /// I17: pods are removed that serve traffic, are below a minimum, or cannot be observed.
     ScaleDown,
 }
 
-/// One fault of a plan.
+/// One rule violation in a plan.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fault {
-    /// Which rule.
     pub rule: Rule,
-    /// About which split, where it is about one.
+    /// The affected split, if any.
     pub split: Option<(ClassIx, GroupIx)>,
-    /// About which region, where it is about one.
+    /// The affected region, if any.
     pub region: Option<RegionIx>,
-    /// What is wrong, in words, with names.
+    /// A description that names the affected objects.
     pub what: String,
 }
 impl fmt::Display for Fault {
@@ -69,7 +69,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Checks the output of a cycle against its input. Empty: no fault.
+/// Checks the output of a cycle against its input, and returns all violations.
 #[must_use]
 pub fn check(input: &CycleInput, output: &CycleOutput) -> Vec<Fault> {
     let Some(plan) = &output.state.plan else {
@@ -95,7 +95,7 @@ struct Site {
     down: u32,
     unknown: u32,
     healthy: u32,
-    /// Down, but seen well again.
+    /// Down, but recovering.
     answering: u32,
 }
 
@@ -105,7 +105,7 @@ struct Lint<'a> {
     plan: &'a Plan,
     moves: BTreeMap<(ClassIx, GroupIx), &'a Move>,
     backends: Backends,
-    /// Endpoints of idle pools, by the finding of the cycle.
+    /// Endpoints of idle pools, according to the cycle.
     idle: BTreeSet<usize>,
     /// Backend × region.
     sites: Vec<Site>,
@@ -115,15 +115,15 @@ struct Lint<'a> {
     law_of: Vec<usize>,
     doubted: BTreeSet<ServiceIx>,
     all_down: BTreeSet<ClassIx>,
-    /// Regions that a group's clients do not reach, by the finding of the cycle.
+    /// Regions that a group's clients cannot reach, according to the cycle.
     cut: BTreeSet<(GroupIx, RegionIx)>,
-    /// By provider: its own API is in trouble, by the finding of the cycle.
+    /// By provider: its API is impaired, according to the cycle.
     frozen: Vec<bool>,
     /// Regions whose own verdict is Down or Unknown.
     dim: Vec<bool>,
-    /// Endpoints that answer, and that the edges find worse than their siblings, by the finding of the cycle.
+    /// Endpoints that respond but are ejected as outliers, according to the cycle.
     alone: BTreeSet<EndpointIx>,
-    /// The verdicts on endpoints that the plan stands on.
+    /// The endpoint verdicts that the plan is based on.
     health: &'a [tidegate_domain::EndpointHealth],
     paused: bool,
     faults: Vec<Fault>,
@@ -252,11 +252,11 @@ impl<'a> Lint<'a> {
     fn is_drained(&self, class: ClassIx, region: RegionIx) -> bool {
         self.drained[self.service(class).at() * self.fleet.regions.len() + region.at()]
     }
-    /// Verdicts on the class's service are not acted upon.
+    /// Whether verdicts on the class's service are currently not acted on.
     fn is_held(&self, class: ClassIx) -> bool {
         self.paused || self.doubted.contains(&self.service(class))
     }
-    /// Alive, but not reached from the split's side, where it reaches another living place.
+    /// Whether the region is alive but unreachable for the split's clients, and they can reach another live region.
     fn is_cut(&self, s: &ClassSplit, region: RegionIx) -> bool {
         let alive = |r: RegionIx| {
             let site = self.site(s.class, r);
@@ -272,20 +272,21 @@ impl<'a> Lint<'a> {
             && !self.is_held(s.class)
             && (0..self.fleet.regions.len()).map(RegionIx::from).any(reached)
     }
-    /// The class is open to weights there: configuration, policy, endpoints.
+    /// Whether configuration, policy and endpoints allow the class to have weight in the region.
     fn is_place(&self, class: ClassIx, region: RegionIx) -> bool {
         self.fleet.permits(class, region)
             && !self.fleet.regions[region.at()].vantage_only
             && self.site(class, region).total > 0
             && self.allowed_at_all(class, region)
     }
-    /// All-down, verified: no permitted place that is undrained is known to be alive, or the class is just coming back.
+    /// Verifies an all-down alarm: no permitted, undrained region is known to be alive, or the class is only just
+    /// recovering.
     fn is_all_down(&self, class: ClassIx) -> bool {
         self.all_down.contains(&class) && (self.is_lost(class) || self.just_back(class))
     }
     fn is_lost(&self, class: ClassIx) -> bool {
         let regions = || (0..self.fleet.regions.len()).map(RegionIx::from).filter(|r| self.is_place(class, *r));
-        // where all that is wrong is that nothing is known, the weights stay by themselves: that excuses nothing
+        // If the regions are merely Unknown, the weights stay anyway, so no exemption is needed.
         let gone = |r: RegionIx| self.site(class, r).down == self.site(class, r).total || self.is_drained(class, r);
         regions().any(gone)
             && regions().all(|r| {
@@ -294,8 +295,8 @@ impl<'a> Lint<'a> {
                 self.is_drained(class, r) || unknown || site.down == site.total
             })
     }
-    /// Coming back from all-down: the standing plan has weight on a place that is Down and was before, and the first
-    /// endpoint that serves the class again does so for less than twice the slow way up.
+    /// Whether the class is recovering from all-down: the active plan has weight on a region that was and still is
+    /// Down, and the first recovered endpoint has served for less than twice `Rules::up_after`.
     fn just_back(&self, class: ClassIx) -> bool {
         let mut since = None;
         let mut still_down = BTreeSet::new();
@@ -326,7 +327,7 @@ impl<'a> Lint<'a> {
         self.faults.push(Fault { rule, split: s.map(|s| (s.class, s.group)), region, what });
     }
 
-    /// Whether the plan can be read at all.
+    /// Checks that the plan is well-formed enough for the other checks.
     fn shape(&mut self) -> bool {
         let (f, plan) = (self.fleet, self.plan);
         if plan.fleet != f.revision {
@@ -334,7 +335,7 @@ impl<'a> Lint<'a> {
         }
         let pairs = (0..f.classes.len()).flat_map(|c| (0..f.groups.len()).map(move |g| (c, g)));
         if !plan.splits.iter().map(|s| (s.class.at(), s.group.at())).eq(pairs) {
-            self.blame(Rule::Shape, None, None, "the plan has not exactly one split per class and group, in order");
+            self.blame(Rule::Shape, None, None, "the plan does not have exactly one split per class and group, in order");
         }
         for s in &plan.splits {
             let sum: u32 = s.weights.iter().map(|w| u32::from(w.share.get())).sum();
@@ -361,11 +362,11 @@ impl<'a> Lint<'a> {
         for s in &self.plan.splits {
             let wrong = !self.fleet.permits_group(s.class, s.group);
             if wrong != (s.serving == Serving::WrongJurisdiction) {
-                self.blame(Rule::Permitted, Some(s), None, "the group's own law and the answer do not agree");
+                self.blame(Rule::Permitted, Some(s), None, "the serving mode does not match the group's jurisdiction");
             }
             let places = (0..self.fleet.regions.len()).map(RegionIx::from);
             if s.serving == Serving::NoPlace && places.into_iter().any(|r| self.is_place(s.class, r)) {
-                self.blame(Rule::Shape, Some(s), None, "is refused although there is a permitted place");
+                self.blame(Rule::Shape, Some(s), None, "is refused although there is a permitted region");
             }
             for w in &s.weights {
                 self.weight(s, w.region);
@@ -395,10 +396,10 @@ impl<'a> Lint<'a> {
         let all_down = self.is_all_down(s.class);
         let gains = demand_share(Some(s), region) > demand_share(old, region) + 1;
         if site.down == site.total && site.total > 0 && !all_down && (gains || !self.is_held(s.class)) {
-            self.blame(Rule::Down, Some(s), Some(region), "is Down and carries");
+            self.blame(Rule::Down, Some(s), Some(region), "is Down but has weight");
         }
         if !all_down && self.is_cut(s, region) {
-            self.blame(Rule::Down, Some(s), Some(region), "is not reached from there and carries");
+            self.blame(Rule::Down, Some(s), Some(region), "is unreachable from this group but has weight");
         }
         if !gains {
             return;
@@ -411,7 +412,7 @@ impl<'a> Lint<'a> {
         }
         let another = s.weights.iter().any(|w| !self.is_drained(s.class, w.region));
         if self.is_drained(s.class, region) && (another || !all_down) {
-            self.blame(Rule::Drain, Some(s), Some(region), "is drained and gains");
+            self.blame(Rule::Drain, Some(s), Some(region), "is drained but gains weight");
         }
     }
 
@@ -465,7 +466,7 @@ fn shed(s: &ClassSplit) -> u32 {
     }
 }
 
-/// Whether the API of the provider is in trouble: a person says so, or the cycle found it so and nobody says otherwise.
+/// Whether the provider's API is impaired, by operator override or, without one, according to the cycle.
 fn is_frozen(input: &CycleInput, output: &CycleOutput, provider: usize) -> bool {
     let view = &input.view;
     let word = view.intents.api_words.iter().find(|w| w.provider.at() == provider && w.until > view.wall);

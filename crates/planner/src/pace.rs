@@ -1,7 +1,7 @@
-//! The paced tiers: drains (voluntary) and the way to what is ruled or cheapest (economic, failback included), step by step.
+//! The paced tiers, which move traffic in steps: voluntary moves such as drains, and economic moves including failback.
 //!
-//! Owns pacing: share cap, settle time, minimum residency, freeze, the switches. Refuses to touch a split that the safety
-//! tier has just moved, and everything that safety rules forbid.
+//! Enforces the share cap, settle time, dwell time, freeze windows and automation switches. It never touches a split
+//! that the safety tier moved in this cycle.
 
 use crate::follow::follows;
 use crate::goal::{target, thawed_target};
@@ -15,11 +15,11 @@ use crate::unrest::Unrest;
 use crate::work::Work;
 use tidegate_domain::{Millis, Mono, MoveKind, Pid, Reason, RegionIx, Stay, Switch, Wall};
 
-/// A step that stops short must move this much, in basis points: less is rounding, and would twitch.
+/// Minimum size of a partial step, in basis points. Anything smaller is rounding noise and would flap.
 const WORTH_STEPPING: u16 = 100;
 
-/// Runs drains, returns and economic moves. A step may free the room that another waited for: they are asked again until
-/// nothing moves, each split at most once.
+/// Runs drains, restores and economic moves. One step may free headroom that another split is waiting for, so this
+/// repeats until nothing moves. Each split steps at most once.
 pub(crate) fn run(g: &Ground, work: &mut Work) {
     wake_for_intents(g, work);
     let unrest = Unrest::of(g, work);
@@ -35,7 +35,7 @@ pub(crate) fn run(g: &Ground, work: &mut Work) {
             if drained(g, &work.now, split) > 0 {
                 leave(g, work, split, &unrest, |p| p.drain.is_some());
             } else if on(g, &work.now, split, |p| p.gray) > 0 {
-                // Nobody asked for it but the verdicts, as for a safety move: the same switch holds it.
+                // Like a safety move, this is triggered by verdicts alone, so the safety switch pauses it.
                 match paused(g, MoveKind::Safety) {
                     Some((reason, until)) => work.wait(split, reason, until),
                     None => leave(g, work, split, &unrest, |p| p.gray),
@@ -52,13 +52,13 @@ pub(crate) fn run(g: &Ground, work: &mut Work) {
     }
 }
 
-/// The freeze window that is open, and when it ends.
+/// The reason and end time of the active freeze window, if any.
 fn frozen<'a>(g: &'a Ground) -> Option<(&'a str, Wall)> {
     let open = |f: &&tidegate_domain::FreezeWindow| f.from <= g.q.view.wall && g.q.view.wall < f.until;
     g.q.fleet.rules.freeze.iter().find(open).map(|f| (f.reason.as_str(), f.until))
 }
 
-/// What holds every step that is not for safety.
+/// The reason the split cannot take a paced step now, and when that ends.
 pub(crate) fn held(g: &Ground, split: usize) -> Option<(Reason, Option<Mono>)> {
     steps_paused(g).or_else(|| {
         let next = g.next_step(split)?;
@@ -79,13 +79,13 @@ pub(crate) fn steps_paused(g: &Ground) -> Option<(Reason, Option<Mono>)> {
     Some((Reason::Frozen { reason: reason.to_owned() }, Some(g.q.now + (until - view.wall))))
 }
 
-/// The first of these places, in the split's order, whose provider's API keeps it from changing.
+/// The first matching region, in the split's order, that cannot change because its provider's API is impaired.
 fn frozen_at(g: &Ground, split: usize, such: impl Fn(RegionIx) -> bool) -> Option<Reason> {
     let frozen = g.ranked(split).iter().copied().find(|r| g.place(split, *r).frozen && such(*r))?;
     Some(Reason::ApiTrouble { provider: g.q.fleet.provider_of(frozen) })
 }
 
-/// Says what would go on by now if no provider's API were in trouble.
+/// Reports the moves that are blocked only by an impaired provider API.
 fn tell_frozen(g: &Ground, work: &mut Work) {
     if !g.any_frozen {
         return;
@@ -107,12 +107,12 @@ fn tell_frozen(g: &Ground, work: &mut Work) {
     }
 }
 
-/// One step away from such places: drained or Degraded ones.
+/// Takes one step away from the matching regions, which are drained or Degraded.
 fn leave(g: &Ground, work: &mut Work, split: usize, unrest: &Unrest, such: impl Fn(&Place) -> bool) {
     if work.was_moved(split) {
         return;
     }
-    // whatever holds it, it goes on where it was
+    // Keep the ramp even if this step is blocked, so that it resumes where it was.
     work.keep_ramp(g, split, MoveKind::Voluntary);
     if let Some((reason, until)) = held(g, split) {
         return work.wait(split, reason, until);
@@ -128,7 +128,8 @@ fn leave(g: &Ground, work: &mut Work, split: usize, unrest: &Unrest, such: impl 
     }
     let step = all.min(g.step_cap());
     let pass = |capped, to| Pass { kind: MoveKind::Voluntary, capped, to };
-    // taken first: what leaves a provider's one region may go to its other, and is no part of its share any more
+    // Remove the load first, so that it no longer counts towards its provider's share and may go to another region of
+    // that provider.
     let mut taken = Vec::new();
     let mut left = step;
     for region in g.ranked(split).iter().rev().filter(|r| such(g.place(split, **r))) {
@@ -148,7 +149,7 @@ fn leave(g: &Ground, work: &mut Work, split: usize, unrest: &Unrest, such: impl 
     }
     let (gains, losses) = changed(&trial, work.now.row(split));
     if let Some(until) = unrest.delays(g, split, &gains, drained_since(g, split, &trial)) {
-        // a drain begins when what moved before has settled: the room that it needs may still be changing hands
+        // A drain begins only after earlier moves have settled, since the headroom that it needs may still be changing.
         undo(g, &mut work.now, split, &trial);
         return work.wait(split, Reason::Unsettled { left: until.since(g.q.now) }, Some(until));
     }
@@ -158,14 +159,14 @@ fn leave(g: &Ground, work: &mut Work, split: usize, unrest: &Unrest, such: impl 
     }
     if placed < step && placed < WORTH_STEPPING {
         undo(g, &mut work.now, split, &trial);
-        return work.wait(split, Reason::Assertion { rule: "the other places cannot hold the rest".to_owned() }, None);
+        return work.wait(split, Reason::Assertion { rule: "the other regions cannot hold the rest".to_owned() }, None);
     }
     if let Some(rule) = too_few(g, split, &trial, &work.now) {
         undo(g, &mut work.now, split, &trial);
         return work.wait(split, Reason::Assertion { rule }, None);
     }
     if placed < step {
-        work.wait(split, Reason::Assertion { rule: "the other places cannot hold the rest".to_owned() }, None);
+        work.wait(split, Reason::Assertion { rule: "the other regions cannot hold the rest".to_owned() }, None);
     } else if all > step {
         let (cap, left) = (g.q.fleet.rules.share_cap, g.q.fleet.rules.settle);
         work.wait(split, Reason::ShareCap { cap, left }, Some(g.q.now + left));
@@ -182,23 +183,23 @@ fn undo(g: &Ground, now: &mut Ledger, split: usize, row: &[u16]) {
     }
 }
 
-/// The assertion, in words, where a step would leave too few serving regions.
+/// Describes the violation if a step would leave too few serving regions.
 fn too_few(g: &Ground, split: usize, before: &[u16], after: &Ledger) -> Option<String> {
     let on = |row: &[u16], above: u16| row.iter().filter(|b| **b > above).count();
     let keep = g.keep_on(split).min(on(before, 0));
-    // a shed split gives up a basis point per region to rounding
+    // A shed split gives up one basis point per region to rounding.
     let left = on(after.row(split), u16::from(after.loose[split] > 0));
     (left < keep).then(|| format!("at least {keep} regions stay on, {left} would be left"))
 }
 
-/// When the newest drain under the split's weights was asked for.
+/// When the latest drain that affects the split's weights was requested.
 fn drained_since(g: &Ground, split: usize, row: &[u16]) -> Option<Wall> {
     let on = (0..g.regions).filter(|r| row[*r] > 0).filter_map(|r| g.place(split, RegionIx::from(r)).drain);
     let asked = |id: u64| g.q.view.intents.drains.iter().find(|d| d.id == id).map(|d| d.at);
     on.filter_map(asked).max()
 }
 
-/// One step towards the goal: a return that a person asked for, or an economic move.
+/// Takes one step towards the goal: a restore that an operator requested, or an economic move.
 fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Unrest) {
     let (row, want) = (work.now.row(split).to_vec(), goal.row(split));
     let gains: Vec<RegionIx> = g.ranked(split).iter().copied().filter(|r| want[r.at()] > row[r.at()]).collect();
@@ -220,7 +221,7 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
         && !work.was_moved(split)
         && g.ranked(split).iter().any(|r| unsure(r) || frozen(r))
     {
-        // its goal is not known, as in the first moments after a restart, or may not be sought: that ends no ramp
+        // Its goal is unknown, as just after a restart, or is frozen. Neither ends a ramp.
         work.keep_ramp(g, split, MoveKind::Economic);
         work.keep_ramp(g, split, MoveKind::Voluntary);
     }
@@ -233,12 +234,12 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
         return;
     }
     let (kind, gains) = if asked.is_empty() { (MoveKind::Economic, gains) } else { (MoveKind::Voluntary, asked) };
-    // whatever holds it, a ramp goes on where it was
+    // Keep the ramp even if this step is blocked, so that it resumes where it was.
     work.keep_ramp(g, split, kind);
     let gate = match kind {
         MoveKind::Economic => economic_gate(g, split, &row, want, &gains, unrest),
         MoveKind::Safety | MoveKind::Voluntary => {
-            // a return begins when what moved before has settled: its goal may still change
+            // A restore begins only after earlier moves have settled, since its goal may still change.
             let since = gains.iter().filter_map(|r| g.restored(split, *r)).max();
             let until = unrest.delays(g, split, &gains, since);
             until.map(|until| (Reason::Unsettled { left: until.since(g.q.now) }, Some(until)))
@@ -250,7 +251,7 @@ fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Un
     }
 }
 
-/// How much of what is `left` the next step moves.
+/// How much of `left` the next step moves.
 fn stride(g: &Ground, now: &Ledger, split: usize, kind: MoveKind, gains: &[RegionIx], left: u16) -> (u16, Pid) {
     let cap = g.step_cap();
     if kind != MoveKind::Economic || g.q.assume == Assume::MovesFinished || !g.is_weighed(split) {
@@ -260,7 +261,8 @@ fn stride(g: &Ground, now: &Ledger, split: usize, kind: MoveKind, gains: &[Regio
     pid::step(ramp(g, split, kind).map(|r| r.pid).unwrap_or_default(), headroom, left, cap)
 }
 
-/// Moves at most the share cap from the worst places above their goal to the best below theirs.
+/// Moves at most the share cap from the least preferred regions above their goal to the most preferred ones below
+/// theirs.
 fn step(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, kind: MoveKind, gains: &[RegionIx]) {
     let row = work.now.row(split).to_vec();
     let want = goal.row(split);
@@ -281,7 +283,8 @@ fn step(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, kind: MoveKind
         placed += fits;
     }
     let mut owed = placed;
-    // The goal keeps to each provider's part of the class. So does the way there: what one would get beyond it leaves its other places.
+    // The goal respects each provider's maximum share, and so must every step: any excess is taken from that provider's
+    // other regions first.
     let max = g.q.fleet.classes[g.class_of(split).at()].provider_share_max.get();
     for beyond in [true, false] {
         for region in g.ranked(split).iter().rev() {
@@ -308,7 +311,7 @@ fn step(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, kind: MoveKind
     }
 }
 
-/// What the switch for automation says of moves of this kind where it is off.
+/// The reason and end time, if automation is paused for this kind of move.
 pub(crate) fn paused(g: &Ground, kind: MoveKind) -> Option<(Reason, Option<Mono>)> {
     let view = g.q.view;
     let automation = match kind {
@@ -326,7 +329,7 @@ pub(crate) fn paused(g: &Ground, kind: MoveKind) -> Option<(Reason, Option<Mono>
     Some((Reason::AutomationPaused { kind }, until))
 }
 
-/// What an economic move waits for.
+/// The reason an economic move must wait, if any.
 fn economic_gate(
     g: &Ground,
     split: usize,
@@ -355,8 +358,8 @@ fn economic_gate(
     (free > g.q.now).then(|| (Reason::MinResidency { left: free.since(g.q.now) }, Some(free)))
 }
 
-/// Worth a move: as many regions serve again as the assertion asks, the provider's share comes back under its maximum,
-/// clients are served from nearer, or it is cheaper by the margin, in this order.
+/// Whether a move is worthwhile. In order: it restores the required number of serving regions, brings a provider's
+/// share back under its maximum, serves clients from nearer, or is cheaper by the margin.
 fn worth(g: &Ground, split: usize, row: &[u16], want: &[u16]) -> bool {
     let margin = i128::from(g.q.fleet.rules.economic_margin.get());
     let f = g.q.fleet;
@@ -379,7 +382,7 @@ fn worth(g: &Ground, split: usize, row: &[u16], want: &[u16]) -> bool {
     if on(row) < g.keep_on(split) && on(want) > on(row) {
         return true;
     }
-    // a tenth of the margin in shares is noise of rounding and demand
+    // A share difference below a tenth of the margin is noise from rounding and demand.
     if excess(want) + margin / 10 < excess(row) {
         return true;
     }
@@ -390,7 +393,7 @@ fn worth(g: &Ground, split: usize, row: &[u16], want: &[u16]) -> bool {
     nearer > -margin && (cost(row) - cost(want)) * 10_000 >= cost(row) * margin && cost(want) < cost(row)
 }
 
-/// Moments at which an intent or a freeze window changes by itself.
+/// Schedules a cycle for each time at which an intent expires or a freeze window starts or ends.
 fn wake_for_intents(g: &Ground, work: &mut Work) {
     let view = g.q.view;
     let switches = [&view.intents.automation.safety, &view.intents.automation.economic];

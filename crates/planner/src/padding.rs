@@ -2,10 +2,11 @@
 
 use tidegate_domain::PicoDollars;
 
-/// The rule takes a move for dearer by half, and by five cents at most: it keeps cheap moves from chasing noise.
+/// The algorithm inflates a move's cost by half, up to this amount (five cents), so that cheap moves do not chase
+/// noise.
 const PADDING: PicoDollars = PicoDollars(PicoDollars::DOLLAR.0 / 20);
 
-/// The cost of a move as the rule counts it: the unit of its evidence.
+/// The inflated cost of a move, which is the unit in which evidence is measured.
 pub(crate) fn padded(cost: PicoDollars) -> PicoDollars {
     cost + PicoDollars(cost.0 >> 1).min(PADDING)
 }

@@ -1,23 +1,24 @@
-//! How large the next step of a ramp for money is: large while the receivers have headroom, smaller as they fill.
+//! Sizes the next step of an economic ramp: large while the receivers have headroom, smaller as they fill.
 //!
-//! A discrete PID controller with a dead band and conditional integration (Åström and Hägglund, "Advanced PID Control", 3.5).
-//! Its error is the receivers' headroom at measured demand. Refuses to choose where anything goes.
+//! This is a discrete PID controller with a dead band and conditional integration (Åström and Hägglund, "Advanced PID
+//! Control", 3.5). Its error is the receivers' headroom at measured demand.
 
 use tidegate_domain::Pid;
 
-/// Headroom beyond three times a split's demand is all the same.
+/// Headroom is capped at three times the split's demand.
 pub(crate) const HEADROOM_MAX: u16 = 30_000;
-/// No step is smaller, nor leaves less to do, in basis points.
+/// The minimum step, and the minimum remainder after a step, in basis points.
 const DEAD_BAND: u16 = 100;
 /// Proportional, integral and derivative gain, in per cent.
 const GAINS: (i64, i64, i64) = (50, 10, 10);
 
-/// The step, at most `cap` and what is `left`, and the memory for the next. All in basis points of the split's demand.
+/// Returns the step, at most `cap` and `left`, and the state for the next one. All values are in basis points of the
+/// split's demand.
 pub(crate) fn step(pid: Pid, headroom: u16, left: u16, cap: u16) -> (u16, Pid) {
     let error = u32::from(headroom);
     let change = if pid.error == 0 { 0 } else { i64::from(error) - i64::from(pid.error) };
     let wish = (GAINS.0 * i64::from(error) + GAINS.1 * i64::from(pid.integral) + GAINS.2 * change) / 100;
-    // Anti-windup: steps that the cap has cut must not store up a large one for when room is short.
+    // Anti-windup: steps limited by the cap must not accumulate into a large step when headroom is short.
     let integral = if wish < i64::from(cap) { pid.integral.saturating_add(error) } else { pid.integral };
     let wish = wish.clamp(i64::from(DEAD_BAND), 10_000) as u16;
     let step = if wish + DEAD_BAND > left { left } else { wish };

@@ -1,7 +1,7 @@
-//! Where may what be: the ground that a cycle stands on, laid out once as dense tables.
+//! The planning context of one cycle, built once as dense tables.
 //!
-//! Owns feasibility (permitted set, policy, endpoints, client group's law), the fitness of every place and the order of
-//! preference. Refuses to weigh: no load is placed here. A cost never enters a feasibility test (I7).
+//! It holds feasibility (permitted set, policy, endpoints, the client group's jurisdiction), the status of every
+//! location, and the order of preference. It places no load, and cost never affects feasibility (I7).
 
 mod tables;
 
@@ -15,22 +15,21 @@ use tidegate_domain::{
     State, View, Wall,
 };
 
-/// How a service stands in a region.
+/// The status of a service in a region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stand {
-    /// No endpoint there.
+    /// It has no endpoint there.
     Empty,
-    /// May receive.
+    /// Healthy: may receive traffic.
     Fit,
-    /// Degraded: keeps what it has; receives only what would else be refused.
+    /// Degraded: keeps its traffic, and receives more only if that would otherwise be shed.
     Slow,
-    /// Unknown: keeps what it has, receives nothing.
+    /// Unknown: keeps its traffic and receives no more.
     Unsure,
-    /// Alive, but not reached from where the group's clients are.
+    /// Alive, but unreachable for the group's clients.
     Cut,
-    /// Down, but not acted upon: the senses are doubted or safety moves are switched off.
+    /// Down, but not acted on, because of a mass-failure hold or because safety moves are paused.
     Held,
-    /// Down.
     Out,
 }
 
@@ -40,21 +39,21 @@ pub(crate) struct Place {
     pub(crate) stand: Stand,
     pub(crate) total: u32,
     pub(crate) living: u32,
-    /// The drain that asks it to carry nothing.
+    /// The id of the drain that covers it, if any.
     pub(crate) drain: Option<u64>,
-    /// Its first endpoint, where it has any.
+    /// Its first endpoint, if it has any.
     pub(crate) first: EndpointIx,
-    /// It was Down in the judgement before this one as well.
+    /// It was also Down in the previous evaluation.
     pub(crate) was_out: bool,
-    /// Degraded, and to be left step by step.
+    /// Degraded, and selected to be drained in steps.
     pub(crate) gray: bool,
-    /// Its provider's own API is in trouble: its share changes for safety only.
+    /// Its provider's API is impaired, so only safety moves change its share.
     pub(crate) frozen: bool,
-    /// Endpoints there that are Down, but answer again and only have to stay well for a time.
+    /// Endpoints that are still Down but respond again and are in their recovery delay.
     pub(crate) answering: u32,
-    /// Endpoints there under a notice of eviction: they count as Down, whatever the probes see.
+    /// Endpoints with an eviction notice. They count as Down regardless of probes.
     pub(crate) evicted: u32,
-    /// One of them is not dead yet.
+    /// At least one evicted endpoint is still alive.
     pub(crate) lingers: bool,
     /// It has only pools whose pods have yet to start, or to be probed. It is fit, but its pod limit may be zero.
     pub(crate) starting: bool,
@@ -63,7 +62,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// No endpoint stands there.
+    /// A location without endpoints.
     const EMPTY: Self = Self {
         stand: Stand::Empty,
         total: 0,
@@ -81,16 +80,16 @@ impl Place {
     };
 }
 
-/// What a split can be at all.
+/// How a split is planned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Case {
     /// Planned by weights.
     Open,
-    /// Everything permitted is down, or was and is only coming back: weights from before stay.
+    /// Every permitted region is down or only just recovering, so the earlier weights stay.
     AllDown,
-    /// The group stands under a law that the class forbids.
+    /// The group is in a jurisdiction that the class does not permit.
     WrongJurisdiction,
-    /// No permitted place has an endpoint.
+    /// No permitted region has an endpoint.
     NoPlace,
 }
 
@@ -105,7 +104,7 @@ fn bit(kind: MoveKind) -> u8 {
     }
 }
 
-/// The question of one cycle.
+/// The inputs of one planner run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Question<'a> {
     pub(crate) fleet: &'a Fleet,
@@ -127,60 +126,61 @@ pub(crate) struct Ground<'a> {
     pub(crate) pods: Pods,
     /// Backend × region.
     places: Vec<Place>,
-    /// The same: when a person last gave leave to fill it again. Empty where nobody has.
+    /// Backend × region: when an operator last restored it. Empty if there are no restores.
     restored: Vec<Option<Wall>>,
-    /// The same: since when an endpoint there serves without a break. Asked only while something is on its way up.
+    /// Backend × region: since when an endpoint there has served without interruption. Computed only while something is
+    /// recovering.
     serves_since: OnceCell<Vec<Option<Mono>>>,
-    /// By split: looked up, because that is done some millions of times in a cycle.
+    /// By split: its class, group, service and backend. Precomputed because a cycle looks these up millions of times.
     whose: Vec<(ClassIx, GroupIx, ServiceIx, u32)>,
-    /// Class × region.
+    /// Class × region: permission bits from the configuration and policy.
     leave: Vec<u8>,
-    /// Split × region: alive, but not reached from the group's side. Empty where no path fails.
+    /// Split × region: alive, but unreachable from the group's side. Empty if no path has failed.
     cut: Vec<bool>,
-    /// `places` as they stand for a split that does not reach them.
+    /// `places` as seen by a split that cannot reach them.
     cut_places: Vec<Place>,
     /// Per split, in milli-rps.
     pub(crate) demand: Vec<u64>,
-    /// Per group: all regions that may hold endpoints, by ring, cost, index.
+    /// Per group: all regions that may have endpoints, sorted by ring, cost and index.
     pub(crate) order: Vec<Vec<RegionIx>>,
-    /// The same by ring and the prices of now; empty where nothing is weighed.
+    /// Like `order`, but by ring and current prices. Empty if no class is cost-managed.
     priced: Vec<Vec<RegionIx>>,
-    /// Per region: a machine there is under a notice of eviction.
+    /// Per region: an instance there has an eviction notice.
     pub(crate) evicting: Vec<bool>,
     /// Group × region.
     rings: Vec<u16>,
     /// Per region: capacity × safe utilisation.
     pub(crate) limit: Vec<Load>,
-    /// Splits in the order of planning: priority, fewest places, index.
+    /// Splits in planning order: by priority, then fewest usable regions, then index.
     pub(crate) sequence: Vec<usize>,
-    /// Per split: number of places, the second key of `sequence`.
+    /// Per split: the number of usable regions, which is the second key of `sequence`.
     pub(crate) width: Vec<u16>,
     pub(crate) case: Vec<Case>,
-    /// Services whose Down verdicts are not acted upon, by index.
+    /// Services under a mass-failure hold, whose Down verdicts are not acted on.
     pub(crate) doubted: BTreeSet<ServiceIx>,
     /// Safety moves are allowed.
     pub(crate) safety_on: bool,
-    /// Regions that fill only by a ramp.
+    /// Regions that may be filled only by a ramp.
     pub(crate) returning: Vec<bool>,
-    /// Backend × region: the standing plan has weight there. Empty where no region is returning.
+    /// Backend × region: the active plan has weight there. Empty if no region is returning.
     carries: Vec<bool>,
-    /// Splits that are coming back from an all-down, and until when at most they may be held.
+    /// Splits that are recovering from all-down, and the latest time until which they may be held.
     pub(crate) waking: Vec<(usize, Mono)>,
-    /// Services with endpoints that answer again.
+    /// Services with recovering endpoints.
     rising: BTreeSet<ServiceIx>,
     /// No endpoint is Down.
     pub(crate) all_up: bool,
-    /// Some place is Down and was so before.
+    /// Some location is Down and was also Down in the previous evaluation.
     long_out: bool,
-    /// Some place is lost, not known, drained or frozen.
+    /// Some location is Down, Unknown, drained or frozen.
     pub(crate) any_away: bool,
-    /// Some place is Degraded.
+    /// Some location is Degraded.
     any_slow: bool,
-    /// Some place is frozen.
+    /// Some location is frozen.
     pub(crate) any_frozen: bool,
-    /// Services of which a whole place is on its way up.
+    /// Services for which a whole location is recovering.
     service_rising: BTreeSet<ServiceIx>,
-    /// Per region: an endpoint there is on its way up.
+    /// Per region: an endpoint there is recovering.
     region_rising: Vec<bool>,
 }
 
@@ -270,7 +270,7 @@ impl<'a> Ground<'a> {
         let at = self.backend_of(split) * self.regions + region.at();
         if self.is_cut(split, region) { &self.cut_places[at] } else { &self.places[at] }
     }
-    /// Alive, but not reached from where the split's clients are.
+    /// Whether the region is alive but unreachable for the split's clients.
     #[inline]
     pub(crate) fn is_cut(&self, split: usize, region: RegionIx) -> bool {
         self.cut.get(split * self.regions + region.at()).copied().unwrap_or(false)
@@ -283,7 +283,7 @@ impl<'a> Ground<'a> {
     pub(crate) fn ring(&self, group: GroupIx, region: RegionIx) -> u16 {
         self.rings[group.at() * self.regions + region.at()]
     }
-    /// When a person last gave leave to fill the place again.
+    /// When an operator last restored the location.
     pub(crate) fn restored(&self, split: usize, region: RegionIx) -> Option<Wall> {
         self.restored.get(self.backend_of(split) * self.regions + region.at()).copied().flatten()
     }
@@ -292,7 +292,8 @@ impl<'a> Ground<'a> {
     pub(crate) fn ranked(&self, split: usize) -> &[RegionIx] {
         &self.order[self.group_of(split).at()]
     }
-    /// The order in which a move of this kind fills them: what must move goes where it is cheap now, if it is weighed.
+    /// The order in which this kind of move fills regions. Forced moves of a cost-managed class prefer the currently
+    /// cheapest ones.
     pub(crate) fn filling(&self, split: usize, kind: MoveKind) -> &[RegionIx] {
         let priced = self.priced.get(self.group_of(split).at());
         priced
@@ -302,12 +303,12 @@ impl<'a> Ground<'a> {
     pub(crate) fn is_weighed(&self, split: usize) -> bool {
         self.q.fleet.is_weighed(self.class_of(split))
     }
-    /// What money says of the split, while that is fresh.
+    /// The split's cost decision, if it is still fresh.
     pub(crate) fn ruling(&self, split: usize) -> Option<&'a Ruling> {
         let view = self.q.view;
         view.weighed.ruling(self.class_of(split), self.group_of(split)).filter(|r| r.until > view.wall)
     }
-    /// Permitted by the configuration, whatever policy says.
+    /// Permitted by the configuration, ignoring policy.
     #[inline]
     pub(crate) fn configured(&self, split: usize, region: RegionIx) -> bool {
         self.leave[self.class_of(split).at() * self.regions + region.at()] & CONFIG != 0
@@ -318,7 +319,7 @@ impl<'a> Ground<'a> {
         let leave = self.leave[self.class_of(split).at() * self.regions + region.at()];
         leave & CONFIG != 0 && leave & bit(kind) != 0
     }
-    /// Permitted for some kind of move, and the service has an endpoint there: weight may stand there.
+    /// Whether the region may have weight: some kind of move is permitted, and the service has an endpoint there.
     #[inline]
     pub(crate) fn lawful(&self, split: usize, region: RegionIx) -> bool {
         let leave = self.leave[self.class_of(split).at() * self.regions + region.at()];
@@ -333,8 +334,8 @@ impl<'a> Ground<'a> {
         let alive = if living >= total { all } else { all * Load::from(living) / Load::from(total.max(1)) };
         alive.min(self.pod_limit(backend, region, goal))
     }
-    /// What this service may keep there: endpoints that answer again count, so that after an all-down a place is not
-    /// thinned out because one of its endpoints is a moment ahead of the other.
+    /// The load that the backend may keep in a region. Recovering endpoints count, so that after all-down a region does
+    /// not lose load because one endpoint recovers slightly before another.
     pub(crate) fn keeping_limit(&self, backend: usize, region: RegionIx) -> Load {
         let place = self.place_of(backend, region);
         let living = (place.living + place.answering).min(place.total);
@@ -345,7 +346,7 @@ impl<'a> Ground<'a> {
             all * Load::from(living) / Load::from(place.total.max(1))
         }
     }
-    /// A service's verdicts are not acted upon.
+    /// Whether the service's verdicts are currently not acted on.
     pub(crate) fn is_held(&self, service: ServiceIx) -> bool {
         !self.safety_on || self.doubted.contains(&service)
     }
@@ -353,7 +354,7 @@ impl<'a> Ground<'a> {
     pub(crate) fn keep_on(&self, split: usize) -> usize {
         usize::from(self.q.fleet.rules.min_regions_on).min(usize::from(self.width[split]))
     }
-    /// What one voluntary step moves at most, and when the class may take its next.
+    /// When the class may take its next paced step, if it must still wait.
     pub(crate) fn next_step(&self, split: usize) -> Option<Mono> {
         let moved = self.q.state.moved.get(self.class_of(split).at()).copied().flatten()?;
         Some(moved + self.q.fleet.rules.settle).filter(|at| *at > self.q.now && self.q.assume != Assume::MovesFinished)
@@ -375,14 +376,15 @@ impl<'a> Ground<'a> {
             }
         }
     }
-    /// The service has left the region, or never came: only a ramp fills it. Another service may go on there.
+    /// Whether the service has left the region or never used it, so that only a ramp may fill it. Other services may
+    /// still be running there.
     pub(crate) fn is_returning(&self, backend: usize, region: RegionIx) -> bool {
         let carries = || self.carries.get(backend * self.regions + region.at()).copied().unwrap_or(false);
         self.returning[region.at()] && !carries()
     }
 
-    /// Takes up what this cycle did so far: a region that is not in `returning` any more needs no ramp, nor does a service that
-    /// has come back to one. Says whether there was any such thing.
+    /// Applies this cycle's progress: a region no longer in `returning` needs no ramp, and neither does a service that
+    /// has returned to one. Returns whether anything changed.
     pub(crate) fn have_returned<'r>(&mut self, returning: &[RegionIx], row: impl Fn(usize) -> &'r [u16]) -> bool {
         let mut any = false;
         for split in 0..self.splits() {
@@ -398,11 +400,12 @@ impl<'a> Ground<'a> {
         any
     }
 
-    /// Until when a split that is coming back from an all-down keeps the weights from before, at most; none: it is not.
+    /// The latest time until which a split recovering from all-down keeps its earlier weights, or `None` if it is not
+    /// recovering.
     ///
-    /// That it is coming back is read off the standing plan: weight on a place that is Down and was so before stands
-    /// only after an all-down. (It may stand after a pause or a doubt too; then what lives has lived for long, and the
-    /// time is over.)
+    /// Recovery is inferred from the active plan: only all-down leaves weight on a region that is Down and already was.
+    /// A pause or a mass-failure hold can do so too, but then the live regions have been up for long and the time has
+    /// passed.
     fn waking_until(&self, split: usize) -> Option<Mono> {
         if !self.long_out {
             return None;
@@ -422,8 +425,8 @@ impl<'a> Ground<'a> {
         let until = first + Millis(self.q.fleet.rules.up_after.0 * WAKING_TIMES);
         Some(until).filter(|u| *u > self.q.now)
     }
-    /// A place that lives enters the spill order when nothing else of its service is on its way up any more, so that
-    /// what comes back together enters together; at the latest when it has lived as long as the slow way up takes.
+    /// Whether a live region may join the spill order. It waits until nothing else of its service is recovering, so
+    /// that regions that recover together join together, but at most for `Rules::up_after`.
     #[inline]
     pub(crate) fn enters(&self, split: usize, region: RegionIx) -> bool {
         !self.rises(self.service_of(split))
@@ -436,32 +439,32 @@ impl<'a> Ground<'a> {
         let serves = |e: EndpointIx, _| matches!(self.health_of(e), Health::Healthy | Health::Degraded);
         self.serves_since.get_or_init(|| self.since(serves))[backend * self.regions + region.at()]
     }
-    /// When the next place would enter by time alone.
+    /// The next time at which a region's wait to join the spill order expires.
     pub(crate) fn next_entry(&self) -> Option<Mono> {
         let regions = || (0..self.regions).map(RegionIx::from);
         let rising = (0..self.backends.count()).filter(|b| self.rises(self.backends.service(*b)));
         let each = rising.flat_map(|b| regions().filter_map(move |r| self.enters_at(b, r)));
         each.filter(|at| *at > self.q.now).min()
     }
-    /// Something of the service is on its way up.
+    /// Whether any endpoint of the service is recovering.
     pub(crate) fn rises(&self, service: ServiceIx) -> bool {
         self.rising.contains(&service)
     }
-    /// A whole place of the service is on its way up: where it would go is known in a moment.
+    /// Whether a whole location of the service is recovering, so that its goal is about to change.
     pub(crate) fn service_is_rising(&self, service: ServiceIx) -> bool {
         self.service_rising.contains(&service)
     }
-    /// Endpoints in the region are on their way up: what it can take is known in a moment.
+    /// Whether endpoints in the region are recovering, so that its capacity is about to change.
     pub(crate) fn region_is_rising(&self, region: RegionIx) -> bool {
         self.region_rising[region.at()]
     }
-    /// Splits that come back from an all-down are planned by what lives.
+    /// Plans the splits that are recovering from all-down using only live regions.
     pub(crate) fn release(&mut self) {
         for (split, _) in &self.waking {
             self.case[*split] = Case::Open;
         }
     }
-    /// Some place under them does not even answer: it will not be back soon.
+    /// Whether a recovering split has weight on a region that does not even respond, and so will not be back soon.
     pub(crate) fn waits_in_vain(&self) -> bool {
         let under = |split: usize| {
             let plan = self.q.state.plan.as_ref();
@@ -474,7 +477,7 @@ impl<'a> Ground<'a> {
         };
         self.waking.iter().any(|(split, _)| under(*split).any(|r| dead(*split, r)))
     }
-    /// They keep the weights from before after all.
+    /// Makes the recovering splits keep their earlier weights.
     pub(crate) fn hold(&mut self) {
         for (split, _) in &self.waking {
             self.case[*split] = Case::AllDown;
@@ -482,6 +485,6 @@ impl<'a> Ground<'a> {
     }
 }
 
-/// By this many times the slow way up a class is held after the first place came back from an all-down: as long again
-/// as the places that came back with it may still need.
+/// After the first region recovers from all-down, a class is held for this multiple of `Rules::up_after`, to allow for
+/// regions that are recovering at the same time.
 const WAKING_TIMES: u64 = 2;

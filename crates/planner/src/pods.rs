@@ -24,11 +24,11 @@ pub(crate) enum Ceiling {
     Quota,
 }
 
-/// What one pool has and could get.
+/// The current and obtainable pods of one pool.
 #[derive(Debug, Clone)]
 pub(crate) struct Supply {
     pub(crate) observed: PoolObservation,
-    /// The reason why the planner cannot scale it; none if it can.
+    /// The reason the planner cannot scale it, if any.
     pub(crate) fixed: Option<PoolStatus>,
     /// The replicas that the current plan wants.
     pub(crate) wanted: Option<u32>,
@@ -36,9 +36,9 @@ pub(crate) struct Supply {
     pub(crate) claimed: u32,
     /// Ready pods that may be given traffic.
     pub(crate) ready: u32,
-    /// The most replicas that fit in the cluster beside what other workloads have been promised.
+    /// The most replicas that fit in the cluster alongside those assigned to other workloads.
     pub(crate) cluster_max: u32,
-    /// While its workload is unserved: the replicas of lower priorities in the cluster that carry no load.
+    /// While its workload is unserved: idle replicas of lower-priority workloads in the cluster.
     pub(crate) reclaimable: u32,
     /// The most replicas that its own quotas and autoscaler allow.
     pub(crate) own_max: u32,
@@ -63,7 +63,7 @@ impl Supply {
 /// The pod tables of one planning context. Cells are placement × region.
 #[derive(Debug, Default)]
 pub(crate) struct Pods {
-    /// By pool.
+    /// Indexed by pool.
     pub(crate) supply: Vec<Supply>,
     /// By cell: the current plan sends requests there.
     pub(crate) carrying: Vec<bool>,
@@ -71,7 +71,7 @@ pub(crate) struct Pods {
     pub(crate) listed: Vec<u32>,
     /// By cell: the load up to which weights may rise now.
     pub(crate) limit: Vec<Load>,
-    /// By cell: the same once every obtainable pod is ready.
+    /// By cell: the load limit once every obtainable pod is ready.
     pub(crate) goal_limit: Vec<Load>,
 }
 

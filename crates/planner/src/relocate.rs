@@ -1,8 +1,8 @@
-//! The last resort before shedding: others make way. A class that fits nowhere may fit if another moves on to a third
-//! place, and that one perhaps to a fourth.
+//! The last resort before shedding: moves other classes out of the way. A class that fits nowhere may fit if a second
+//! one moves to another region, which may in turn displace a third.
 //!
-//! Owns the search for such chains, the shortest first: they end where there is room, else with the lowest class on the
-//! way, which is then loose itself. Refuses to shed for the sake of an equal or lower class.
+//! This module searches for such chains, shortest first. A chain ends in free headroom or, failing that, by displacing
+//! the lowest-priority class along it. A class is never shed for one of equal or lower priority.
 
 use crate::ledger::{Ledger, Pass, Receivers, pinned, quantum, receives};
 use crate::place::{Case, Ground, Stand};
@@ -11,22 +11,23 @@ use crate::work::Work;
 use std::collections::BTreeSet;
 use tidegate_domain::{MoveKind, RegionIx};
 
-/// Searches of one cycle at most: a fleet that sheds in more places than this is planned by the plain order alone.
+/// Maximum searches per cycle. Shed splits beyond this are planned by the normal order alone.
 const SEARCHES_MAX: usize = 128;
-/// A search looks at every split in every region. All of a cycle look at so many, or the safety move would wait seconds for them.
+/// Maximum split × region cells that all searches of a cycle may visit. Without a limit, a safety move could be delayed
+/// by seconds.
 const LOOKS_MAX: usize = 2_000_000;
-/// A chain must carry this much of the shed split, in basis points: less is rounding.
+/// Minimum gain from a chain, in basis points of the shed split. Anything smaller is rounding.
 const WORTH_A_CHAIN: u16 = 20;
-/// And this much where nothing has just happened to the split.
+/// Minimum gain for a split that is otherwise unchanged in this cycle.
 const WORTH_A_CHANGE: u16 = 100;
 
 const PASS: Pass = Pass { kind: MoveKind::Safety, capped: false, to: Receivers::Fit };
 
-/// One link of a chain: `split` comes to `region`; what it displaces there is the next link's.
+/// One link of a chain: `split` moves to `region`, and the next link moves what it displaces there.
 #[derive(Debug, Clone, Copy)]
 struct Link {
     split: usize,
-    /// Where it leaves; none: it is loose.
+    /// The region that it leaves, or `None` if the load is unplaced.
     from: Option<RegionIx>,
     region: RegionIx,
     before: Option<usize>,
@@ -35,13 +36,13 @@ struct Link {
 /// How a chain ends.
 #[derive(Debug, Clone, Copy)]
 enum End {
-    /// In room.
+    /// In free headroom at this link.
     Room(usize),
-    /// With a lower class that is shed instead, on the region of that link.
+    /// By shedding a lower-priority split from the region of this link.
     Shed(usize, usize),
 }
 
-/// Tries chains for every split that would be shed, the highest class first.
+/// Tries chains for every split that would be shed, highest priority first.
 pub(crate) fn run(g: &Ground, work: &mut Work, noise: &[Load]) {
     let noise = noise.iter().copied().max().unwrap_or(0);
     let mut searches = (LOOKS_MAX / (g.sequence.len() * g.regions).max(1)).clamp(2, SEARCHES_MAX);
@@ -51,11 +52,12 @@ pub(crate) fn run(g: &Ground, work: &mut Work, noise: &[Load]) {
             continue;
         }
         let loose = work.now.loose[split];
-        // what an earlier chain has shed may fit elsewhere by itself
+        // Load that an earlier chain displaced may fit elsewhere without a chain.
         if work.touched[split] {
             work.now.loose[split] -= work.now.fill(g, split, loose, PASS);
         }
-        // first every chain worth it where something happened, then those that the same view would ask for again
+        // For a changed split, first try small chains, then those that the next cycle would try on the same
+        // observations.
         let small = work.touched[split].then_some((WORTH_A_CHAIN, 0));
         for (worth, floor) in small.into_iter().chain([(WORTH_A_CHANGE, 2 * noise + 1)]) {
             while searches > 0 && work.now.loose[split] >= worth {
@@ -70,19 +72,20 @@ pub(crate) fn run(g: &Ground, work: &mut Work, noise: &[Load]) {
     }
 }
 
-/// Weight that may not be moved by others' need.
+/// Whether the split's weight in the region may not be displaced by other splits.
 fn stays(g: &Ground, split: usize, region: RegionIx) -> bool {
     let place = g.place(split, region);
     g.case[split] != Case::Open || g.is_held(g.service_of(split)) || pinned(place) || place.stand == Stand::Empty
 }
 
-/// What is in the way of `split` on `region`: the region as a whole, or its own backend's living endpoints.
+/// The limit that blocks `split` in `region`: the region's own, or that of its backend's live endpoints.
 fn obstacle(g: &Ground, now: &Ledger, split: usize, region: RegionIx, least: Load) -> (RegionIx, Option<usize>) {
     let own = g.backend_limit(split, region, false).saturating_sub(now.backend_load(g, split, region));
     (region, (own < least).then_some(g.backend_of(split)))
 }
 
-/// Breadth first over regions: the shortest chain that ends in room for `least`, else the one to the lowest class.
+/// Breadth-first search for the shortest chain that ends in headroom for `least`, or else the one that reaches the
+/// lowest-priority class.
 fn search(g: &Ground, now: &Ledger, split: usize, least: Load) -> Option<(Vec<Link>, End)> {
     let mut links: Vec<Link> = Vec::new();
     let mut seen = BTreeSet::new();
@@ -132,7 +135,7 @@ fn search(g: &Ground, now: &Ledger, split: usize, least: Load) -> Option<(Vec<Li
     lowest.map(|(_, end)| (links, end))
 }
 
-/// One shift of a chain; none: from or to what is loose.
+/// One move within a chain. `None` stands for the unplaced share.
 #[derive(Debug, Clone, Copy)]
 struct Shift {
     split: usize,
@@ -152,14 +155,14 @@ fn shift(g: &Ground, now: &mut Ledger, s: Shift) {
     }
 }
 
-/// Moves along a chain from its end, so that nobody comes before there is room. Where rounding eats what the split would
-/// gain, nothing moves; says whether it did.
+/// Applies a chain from its end, so that headroom is freed before it is filled. Undoes it if rounding consumes the
+/// split's gain. Returns whether it was applied.
 fn pull(g: &Ground, work: &mut Work, split: usize, links: &[Link], end: End, worth: u16) -> bool {
     let chain = |last: usize| std::iter::successors(Some(last), |l| links[*l].before).map(|l| links[l]);
     let load = |s: usize, amount: u16| quantum(g, s) * Load::from(amount);
     let (End::Room(last) | End::Shed(last, _)) = end;
     let final_link = links[last];
-    // what the narrowest part of the chain lets through
+    // The load that the narrowest link allows.
     let mut through = load(split, work.now.loose[split]);
     for link in chain(last) {
         let has = link.from.map(|from| load(link.split, work.now.get(link.split, from)));

@@ -1,13 +1,14 @@
-//! Where a weighed split is heading: back to what a drain took, to what is ruled, or nowhere.
+//! The goal of a cost-managed split: the shares that it lost to a drain, the layout of its cost decision, or its
+//! current layout.
 //!
-//! Owns the goal that the paced tiers step towards. Refuses to judge what pays: that is `weigh`.
+//! The paced tiers step towards this goal. Whether a move pays off is decided in `cost`.
 
 use crate::ledger::{Ledger, Pass, Receivers, pinned, receives};
 use crate::place::Ground;
 use crate::previous::{comes_back, displaced_share, ramp};
 use tidegate_domain::{Millis, MoveKind, RegionIx, Weight};
 
-/// Puts the split's goal into `goal`, where it has nothing yet.
+/// Writes the split's goal into `goal`, whose row for it must be empty.
 pub(crate) fn aim(g: &Ground, split: usize, now: &Ledger, goal: &mut Ledger) {
     let back = coming_back(g, split, now);
     let ruled = g.ruling(split).filter(|r| back.is_empty() && r.stay.is_none() && is_open(g, split, now, &r.goal));
@@ -25,7 +26,8 @@ pub(crate) fn aim(g: &Ground, split: usize, now: &Ledger, goal: &mut Ledger) {
     }
 }
 
-/// Shares that return without a reason of money, as far as there is room: a person asked, or leaving did not help.
+/// Shares that return regardless of cost, as far as headroom allows: an operator restored the region, or leaving it did
+/// not help.
 pub(crate) fn coming_back(g: &Ground, split: usize, now: &Ledger) -> Vec<(RegionIx, u16)> {
     if g.q.state.displaced.is_empty() {
         return Vec::new();
@@ -39,15 +41,15 @@ pub(crate) fn coming_back(g: &Ground, split: usize, now: &Ledger) -> Vec<(Region
     g.ranked(split).iter().copied().filter(asked).filter_map(owed).collect()
 }
 
-/// A ruling is up to a tick old: what it would fill must still be fit to.
+/// A cost decision can be one tick old, so check that the regions it would fill can still receive load.
 fn is_open(g: &Ground, split: usize, now: &Ledger, goal: &[Weight]) -> bool {
     let pass = Pass { kind: MoveKind::Economic, capped: true, to: Receivers::Fit };
     let fit = |r: RegionIx| receives(g, split, r, pass) && g.place(split, r).evicted == 0;
     goal.iter().all(|w| w.region.at() < g.regions && (w.share.get() <= now.get(split, w.region) || fit(w.region)))
 }
 
-/// Whether the split's ramp for money has stepped within the last two ticks. For so long its ruling is renewed unasked, and for
-/// so long it waits for a new one after a reload, a restart or a takeover.
+/// Whether the split's economic ramp has stepped within the last two ticks. During that time its decision is renewed
+/// automatically, and the ramp waits for a new one after a reload, restart or leader change.
 pub(crate) fn is_stepping(g: &Ground, split: usize, tick: Millis) -> bool {
     ramp(g, split, MoveKind::Economic).is_some_and(|r| r.stepped + g.q.fleet.rules.settle + tick + tick > g.q.now)
 }

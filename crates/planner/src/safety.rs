@@ -1,7 +1,8 @@
-//! The safety tier: away from what is Down or forbidden and below every limit, in one step, at once.
+//! The safety tier: immediately moves traffic, in one step, away from regions that are Down or forbidden, and below
+//! every limit.
 //!
-//! Owns vacating, trimming, refilling and shedding. Bound by policy's answer for safety moves, by the switch and by
-//! doubt; never by share cap, residency or freeze. A returning place receives only what would else be refused.
+//! It vacates, trims, refills and sheds. Policy, the safety switch and the mass-failure hold restrict it; the share
+//! cap, dwell time and freeze windows do not. A returning region receives only load that would otherwise be shed.
 
 use crate::ledger::{Pass, Receivers, Standing, lay_weights, quantum};
 use crate::place::{Case, Ground, Place, Stand};
@@ -37,10 +38,11 @@ pub(crate) fn run(g: &Ground, work: &mut Work, before_down: Option<&Plan>) {
     }
 }
 
-/// Decides what becomes of the splits that come back from an all-down. What lives first can rarely hold everything, and
-/// the rest follows within moments: the weights from before stay, over what lives and what is coming, while every place
-/// under them answers again at least; then until the living places hold every class without shedding more; and never
-/// longer than the time that is given for it. The data plane meanwhile keeps away from what is dead by itself.
+/// Decides whether splits that are recovering from all-down keep their earlier weights.
+///
+/// The first region to recover can rarely hold all the load, and the others usually follow within moments. The earlier
+/// weights therefore stay while every region that they use at least responds, or while the live regions could not hold
+/// every class without more shedding, up to a time limit. Meanwhile the data plane avoids dead endpoints on its own.
 pub(crate) fn wake_up(g: &mut Ground, before_down: Option<&Plan>) {
     if g.waking.is_empty() || !g.waits_in_vain() {
         return;
@@ -58,11 +60,11 @@ pub(crate) fn wake_up(g: &mut Ground, before_down: Option<&Plan>) {
     }
 }
 
-/// Takes everything off places that are Down, not reached from the split's side, or no longer lawful.
+/// Removes all load from regions that are Down, unreachable for the split's clients, or no longer permitted.
 fn vacate(g: &Ground, work: &mut Work, split: usize) {
     if work.fresh[split] {
         let stranded: u16 = work.now.row(split).iter().sum();
-        debug_assert_eq!(stranded, 0, "a fresh split stands nowhere");
+        debug_assert_eq!(stranded, 0, "a fresh split has no weights");
         work.now.loose[split] = 10_000;
         work.touched[split] = true;
     }
@@ -77,26 +79,27 @@ fn vacate(g: &Ground, work: &mut Work, split: usize) {
     }
 }
 
-/// Regions with weight in the standing plan, zero load included.
+/// Regions with weight in the active plan, including those with zero load.
 fn standing_regions(g: &Ground, split: usize) -> Vec<RegionIx> {
     let plan = g.q.state.plan.as_ref();
     let old = plan.and_then(|p| p.split(g.class_of(split), g.group_of(split)));
     old.map(|s| s.weights.iter().map(|w| w.region).collect()).unwrap_or_default()
 }
 
-/// Everything permitted is down: the weights from before the first Down stay over the lawful, undrained set.
+/// Fails open when every permitted region is down: keeps the weights from before the first Down, restricted to
+/// permitted, undrained regions.
 fn hold_open(g: &Ground, work: &mut Work, split: usize, before_down: Option<&Plan>) {
     let (class, group) = (g.class_of(split), g.group_of(split));
     let weights_of = |p: Option<&Plan>| p.and_then(|p| p.split(class, group)).map(|s| s.weights.clone());
     let earlier = weights_of(before_down).unwrap_or_default();
     let standing = weights_of(g.q.state.plan.as_ref()).unwrap_or_default();
     let lawful = |r: RegionIx| r.at() < g.regions && g.lawful(split, r);
-    // Pods that have yet to start are no place to fail open to: the first of them would get everything.
+    // Do not fail open to pods that have yet to start, since the first one would get all the traffic.
     let running = |r: RegionIx| lawful(r) && !g.place(split, r).starting;
     let undrained = |r: RegionIx| running(r) && g.place(split, r).drain.is_none();
-    // INVARIANT: what carries everything and is only out of sight keeps it: the places from before are known to be down
-    // (`tests/planner.rs`, `what_is_out_of_sight_keeps_what_it_took_from_the_dead`).
-    // So does what has a notice and still serves.
+    // INVARIANT: if the regions that carry all the traffic are merely Unknown, they keep it, because the earlier
+    // regions are known to be down (`tests/planner.rs`, `what_is_out_of_sight_keeps_what_it_took_from_the_dead`). The
+    // same applies to regions that still serve under an eviction notice.
     let may_live = |p: &Place| p.stand == Stand::Unsure || p.lingers;
     let unsure = |w: &Weight| undrained(w.region) && may_live(g.place(split, w.region));
     if !standing.is_empty() && standing.iter().all(unsure) {
@@ -125,7 +128,7 @@ fn narrow(weights: &[Weight], keep: impl Fn(RegionIx) -> bool) -> Vec<Weight> {
     kept.iter().zip(shares).map(|(w, share)| Weight { region: w.region, share }).collect()
 }
 
-/// Takes the overflow off every region above its limit, lowest class first.
+/// Removes the excess from every region above its limit, lowest priority first.
 fn trim(g: &Ground, work: &mut Work) {
     let mut exact = None;
     let laid_anew = g.sequence.iter().any(|s| g.case[*s] == Case::AllDown && work.touched[*s]);
@@ -138,7 +141,7 @@ fn trim(g: &Ground, work: &mut Work) {
                 continue;
             }
             let over = work.now.over(g, split, region);
-            // the ledger rounds what stands up: where the plan itself keeps the limit, nothing has to leave
+            // The ledger rounds existing load up. If the plan's exact load is within the limit, nothing has to move.
             let kept = |s: &Standing| !laid_anew && !s.is_over(g, split, region);
             if over > 0 && !kept(exact.get_or_insert_with(|| Standing::of(g))) {
                 let amount = over.div_ceil(quantum(g, split)).min(10_000) as u16;
@@ -149,7 +152,7 @@ fn trim(g: &Ground, work: &mut Work) {
     }
 }
 
-/// Finds places for what is loose; what stays loose is shed.
+/// Places the split's unplaced load. Whatever remains is shed.
 fn refill(g: &Ground, work: &mut Work, split: usize, tail: &mut [usize], noise: &[Load]) {
     let loose = work.now.loose[split];
     let acute = work.touched[split];
@@ -173,7 +176,7 @@ fn refill(g: &Ground, work: &mut Work, split: usize, tail: &mut [usize], noise: 
         left -= work.now.fill(g, split, left, pass(capped, Receivers::Settled));
     }
     left -= evict(g, work, split, left, acute, tail);
-    // what would else be refused returns at once: no ramp is slower than a refusal
+    // Load that would otherwise be shed goes to returning regions immediately, without a ramp.
     left -= work.now.fill(g, split, left, pass(false, Receivers::Returning));
     left -= work.now.fill(g, split, left, pass(false, Receivers::Slow));
     if acute || work.now.worth_filling(g, split, &row, loose, noise) {
@@ -187,7 +190,7 @@ fn refill(g: &Ground, work: &mut Work, split: usize, tail: &mut [usize], noise: 
     }
 }
 
-/// The first weights of a split that stands nowhere yet. Places of which nothing is known yet may take part.
+/// Computes the first weights of a split that has none yet. Unknown regions may be used.
 fn first(g: &Ground, work: &mut Work, split: usize, tail: &mut [usize]) {
     let mut left = work.now.loose[split];
     let usual = Pass { kind: MoveKind::Economic, capped: true, to: Receivers::Unjudged };
@@ -202,8 +205,9 @@ fn first(g: &Ground, work: &mut Work, split: usize, tail: &mut [usize]) {
     work.now.spread(g, split, usual);
 }
 
-/// Makes room by taking places from lower classes (of the same class number: from wider ones), the lowest first.
-/// What these lose is loose again and planned after this split. `tail[r]`: beyond it nobody stands on `r`.
+/// Frees headroom by preempting lower-priority classes (or, at equal priority, those with more usable regions), lowest
+/// first. Their load becomes unplaced and is planned after this split. No split beyond `tail[r]` in the sequence has
+/// load in region `r`.
 fn evict(g: &Ground, work: &mut Work, split: usize, want: u16, acute: bool, tail: &mut [usize]) -> u16 {
     let one = quantum(g, split);
     let key = |s: usize| (g.priority(s), g.width[s]);
@@ -218,7 +222,7 @@ fn evict(g: &Ground, work: &mut Work, split: usize, want: u16, acute: bool, tail
         if left == 0 || !fit || !open || !g.may(split, *region, MoveKind::Safety) {
             continue;
         }
-        // A split that stood still disturbs others only for a gain worth it.
+        // An otherwise unchanged split preempts others only for a significant gain.
         let wish = left;
         let lower = || {
             let after = g.sequence.iter().rev().take_while(|v| key(**v) > key(split));
@@ -241,7 +245,7 @@ fn evict(g: &Ground, work: &mut Work, split: usize, want: u16, acute: bool, tail
                 at -= 1;
                 continue;
             }
-            // another service's leaving helps only as far as the service's own living endpoints hold
+            // Preempting another service helps only up to the capacity of this service's own live endpoints.
             let own_room =
                 g.backend_limit(split, *region, false).saturating_sub(work.now.backend_load(g, split, *region));
             let sibling = g.backend_of(victim) == g.backend_of(split);

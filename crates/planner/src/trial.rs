@@ -1,37 +1,38 @@
-//! Whether the requests of an edge fare worse while it alone tries a configuration.
+//! Detects whether a canary edge's requests get worse while it runs a new configuration.
 //!
-//! Owns the comparison of now with before. Refuses to compare edges with each other: each has its own users.
+//! The edge is compared with its own earlier statistics and never with other edges, since each has different users.
 
 use tidegate_domain::{Bps, Millis};
 
-/// Fewer requests in a window say nothing of an edge.
+/// Minimum requests in a window for the statistics to be meaningful.
 const ENOUGH: u64 = 20;
-/// Fewer failures are chance.
+/// Fewer failures than this are treated as noise.
 const FAILED_MIN: u64 = 5;
-/// The part that fails must have grown by so much, and to more than twice what it was.
+/// The error rate must have grown by this many basis points, and to more than twice its earlier value.
 const GROWN: u16 = 100;
-/// A report comes a second after what it speaks of, and only whole ones count.
+/// Allowance for reporting delay: a report arrives a second after the period that it covers, and only complete reports
+/// count.
 const LATE: Millis = Millis(2_500);
 
-/// Requests of one edge over some time.
+/// Request statistics of one edge over a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Fare {
-    /// All of them, with those that the edge shed.
+    /// All requests, including those that the edge shed.
     pub issued: u64,
-    /// Those that failed or were shed.
+    /// Requests that failed or were shed.
     pub failed: u64,
-    /// The time that the counts cover.
+    /// The length of the period.
     pub over: Millis,
 }
 
 impl Fare {
-    /// Adds what came after.
+    /// Adds the statistics of the following period.
     pub fn then(&mut self, next: Self) {
         self.issued = self.issued.saturating_add(next.issued);
         self.failed = self.failed.saturating_add(next.failed);
         self.over = Millis(self.over.0.saturating_add(next.over.0));
     }
-    /// Whether these are enough requests to say anything of the edge.
+    /// Whether there are enough requests for the statistics to be meaningful.
     #[must_use]
     pub fn says_something(&self) -> bool {
         self.issued >= ENOUGH
@@ -41,22 +42,23 @@ impl Fare {
     }
 }
 
-/// What got worse in `now`, the requests of the `since` that the edge has had the configuration, against `before`: a sentence
-/// without full stop. None: nothing did.
+/// Describes a regression in `now` compared with `before`, as a sentence without a full stop. `now` covers the time
+/// `since` for which the edge has had the configuration.
 #[must_use]
 pub fn worse(before: &Fare, now: &Fare, since: Millis) -> Option<String> {
     let (was, is) = (before.share(), now.share());
     if now.failed >= FAILED_MIN && is.get() > (was.get() + GROWN).max(was.get().saturating_mul(2)) {
         let (failed, issued) = (now.failed, now.issued);
-        return Some(format!("{failed} of {issued} requests failed ({is}), and {was} of them before"));
+        return Some(format!("{failed} of {issued} requests failed ({is}), compared with {was} before"));
     }
     let passed = since.0.saturating_sub(LATE.0);
     let expected = before.issued.saturating_mul(passed) / before.over.0.max(1);
     (before.says_something() && expected >= ENOUGH && now.issued.saturating_mul(4) < expected)
-        .then(|| format!("{} requests were passed on where {expected} were to be expected", now.issued))
+        .then(|| format!("{} requests were passed on, but {expected} were expected", now.issued))
 }
 
-/// The same for one class, however small beside the others. Among many one is always a little worse, or idle: a quarter must fail.
+/// Like [`worse`], for a single class, however small. Among many classes one is always slightly worse or idle, so at
+/// least a quarter of its requests must fail.
 #[must_use]
 pub fn breaks(before: &Fare, now: &Fare) -> Option<String> {
     worse(before, now, Millis(0)).filter(|_| now.failed.saturating_mul(4) >= now.issued)
@@ -76,16 +78,16 @@ mod tests {
             (fare(200, 0, 5_000), fare(200, 0, 5_000), 7_000, false),
             (fare(200, 0, 5_000), fare(40, 4, 1_000), 3_000, false),
             (fare(200, 0, 5_000), fare(40, 5, 1_000), 3_000, true),
-            // As bad as it was.
+            // No worse than before.
             (fare(200, 20, 5_000), fare(200, 30, 5_000), 7_000, false),
             (fare(200, 20, 5_000), fare(200, 60, 5_000), 7_000, true),
-            // 1 % more at the least: a few more in many are chance.
+            // The rate must grow by at least 1%: a few more failures among many requests are noise.
             (fare(2_000, 1, 5_000), fare(2_000, 15, 5_000), 7_000, false),
-            // Nothing comes through, and there is nothing to fail.
+            // No requests get through, so none can fail.
             (fare(200, 0, 5_000), fare(0, 0, 0), 2_900, false),
             (fare(200, 0, 5_000), fare(0, 0, 0), 3_100, true),
             (fare(200, 0, 5_000), fare(60, 0, 4_000), 7_000, false),
-            // Nobody called before: silence is no sign.
+            // There was little traffic before, so silence means nothing.
             (fare(10, 0, 5_000), fare(0, 0, 0), 60_000, false),
             (fare(0, 0, 0), fare(10, 9, 1_000), 3_000, true),
         ] {

@@ -1,7 +1,6 @@
-//! What is still moving: until that has settled, nothing begins that would go where it moves.
+//! Tracks recent moves that have not settled. No new move starts towards a region that they affect.
 //!
-//! Owns who disturbs whom: by class and by receiving region, never by the fleet as a whole. Refuses to decide what is
-//! worth a move.
+//! Interference is tracked by class and by receiving region, never for the fleet as a whole.
 
 use crate::ledger::drained;
 use crate::place::Ground;
@@ -9,15 +8,15 @@ use crate::previous::is_ramping;
 use crate::work::Work;
 use tidegate_domain::{Millis, Mono, MoveKind, RegionIx, Wall};
 
-/// A drain or a return that a person asked for waits for others at most so many settle times.
+/// An operator's drain or restore waits for other moves for at most this many settle times.
 const PATIENCE: u64 = 3;
 
-/// What has moved within the settle time, and what is about to.
+/// The moves made within the settle time, and those that are about to be made.
 #[derive(Debug)]
 pub(crate) struct Unrest {
-    /// Per class: its newest move that was not economic. Steps of economic moves disturb nobody.
+    /// Per class: its latest non-economic move. Steps of economic moves do not delay other moves.
     class: Vec<Option<Mono>>,
-    /// Per region: the newest Down of an endpoint there, or such a move of a class that stands there.
+    /// Per region: the latest Down of an endpoint there, or non-economic move of a class that has load there.
     region: Vec<Option<Mono>>,
     /// Per region: a shed split may use it.
     wanted: Vec<bool>,
@@ -26,7 +25,7 @@ pub(crate) struct Unrest {
 }
 
 impl Unrest {
-    /// Looks at the safety tier's work of this cycle and at what the ones before have left.
+    /// Collects the safety tier's moves in this cycle, and those from earlier cycles.
     pub(crate) fn of(g: &Ground, work: &Work) -> Self {
         let settle = g.q.fleet.rules.settle;
         let recent = |at: &Mono| *at + settle > g.q.now;
@@ -57,7 +56,7 @@ impl Unrest {
                 *region = (*region).max(Some(at));
             }
         }
-        // a drain is over when its last step has settled
+        // A drain is over once its last step has settled.
         let drains = |s: usize| g.ranked(s).iter().any(|r| g.lawful(s, *r) && g.place(s, *r).drain.is_some());
         let draining = |s: &usize| drained(g, &work.now, *s) > 0 || (class[s / g.groups].is_some() && drains(*s));
         let draining = !g.q.view.intents.drains.is_empty() && g.sequence.iter().any(draining);
@@ -65,15 +64,15 @@ impl Unrest {
         Self { class, region, wanted, everywhere: !calm }
     }
 
-    /// Until when what moved where the split would gain has not settled.
+    /// The time until which moves affecting the split's class or destinations are still settling.
     pub(crate) fn until(&self, g: &Ground, split: usize, gains: &[RegionIx]) -> Option<Mono> {
         let there = gains.iter().filter_map(|r| self.region[r.at()]);
         let newest = there.chain(self.class[g.class_of(split).at()]).max()?;
         Some(newest + g.q.fleet.rules.settle).filter(|until| *until > g.q.now)
     }
 
-    /// Until when a drain or a return must not begin that a person asked for at `since`. What is under way goes on, and
-    /// nobody is kept waiting for ever by others.
+    /// The time until which a drain or restore requested at `since` must wait to begin. One that is already running
+    /// continues, and the wait is bounded.
     pub(crate) fn delays(&self, g: &Ground, split: usize, gains: &[RegionIx], since: Option<Wall>) -> Option<Mono> {
         if is_ramping(g, split, MoveKind::Voluntary) {
             return None;
@@ -85,8 +84,8 @@ impl Unrest {
         Some(settled.min(last)).filter(|until| *until > g.q.now)
     }
 
-    /// Something goes first that no time alone ends: a doubt, a drain, what is shed and could use the same places, or
-    /// endpoints on their way up there: what the places can take is known in a moment.
+    /// Whether economic moves are blocked by something without a known end: a mass-failure hold, a drain, shed load
+    /// that could use the same regions, or recovering endpoints that are about to change their capacity.
     pub(crate) fn forbids(&self, g: &Ground, split: usize, gains: &[RegionIx]) -> bool {
         self.everywhere
             || g.service_is_rising(g.service_of(split))

@@ -1,4 +1,4 @@
-//! Reasons, alarms and moves as sentences: one wording for the log, `explain` and the API. Owns words, decides nothing.
+//! Formats reasons, alarms and moves as messages, so that the log, `explain` and the API use the same wording.
 
 mod money;
 mod next;
@@ -14,24 +14,24 @@ use tidegate_domain::{
     Outlier, Partition, PathFailure, PathFrom, Plan, Reason, RegionIx, Slowness, State, user_path_sentence,
 };
 
-/// One reason as a sentence's core, without full stop: `drained by drain 7`.
+/// Describes a reason, without a full stop: `drained by drain 7`.
 #[must_use]
 pub fn sentence(reason: &Reason, fleet: &Fleet) -> String {
     match reason {
-        Reason::Chosen => "nearest and cheapest with room".to_owned(),
+        Reason::Chosen => "nearest and cheapest with headroom".to_owned(),
         Reason::NotPermitted { jurisdiction } => format!("{jurisdiction} is outside the class's permitted set"),
         Reason::DeniedByPolicy { kind, reason } if reason.is_empty() => {
             format!("policy denies {} moves there", kind.word())
         }
         Reason::DeniedByPolicy { kind, reason } => format!("policy denies {} moves there: {reason}", kind.word()),
-        // the verdict that brings traffic back
+        // This is the verdict that brings traffic back.
         Reason::Unfit { accused: of, health: Health::Healthy } => {
-            format!("{} is healthy and may carry again", fleet.accused_name(*of))
+            format!("{} is healthy and may receive traffic again", fleet.accused_name(*of))
         }
         Reason::Unfit { accused: of, health: h } => format!("{} is {}", fleet.accused_name(*of), h.word()),
         Reason::NotReached { failing, near, well, elsewhere } => format!(
             "not reached from here: {failing} of {near} probers near these clients see it failing, {well} of {elsewhere} \
-             elsewhere see it well"
+                 elsewhere see it healthy"
         ),
         Reason::Erring { against, edges, rate } => {
             format!("{against} of {edges} edges see {rate} of their requests fail there")
@@ -40,40 +40,40 @@ pub fn sentence(reason: &Reason, fleet: &Fleet) -> String {
             format!("{} there", slowness_sentence(*against, *edges, *slowness))
         }
         Reason::UserPath { against, eligible } => user_path_sentence(usize::from(*against), usize::from(*eligible)),
-        Reason::ComingUp { left } => format!("answers again and must stay well for {left} more"),
+        Reason::ComingUp { left } => format!("is responding again and must stay healthy for {left} more"),
         Reason::Followed { from, to } => {
             let name = |r: &RegionIx| &fleet.regions[r.at()].name;
-            format!("what failed in {} came along to {}", name(from), name(to))
+            format!("the failures in {} followed the traffic to {}", name(from), name(to))
         }
         Reason::Drained { id } => format!("drained by drain {id}"),
         Reason::NoEndpoint => "the service has no endpoint there".to_owned(),
         Reason::Full { limit } => format!("full up to its safe utilisation ({limit})"),
-        Reason::FartherRing { ring } => format!("farther away (ring {ring}); nearer places have room"),
-        Reason::Dearer => "cheaper places of the same ring have room".to_owned(),
-        Reason::ProviderShare { max } => format!("its provider carries the largest share it may ({max})"),
+        Reason::FartherRing { ring } => format!("farther away (ring {ring}); nearer regions have headroom"),
+        Reason::Dearer => "cheaper regions in the same ring have headroom".to_owned(),
+        Reason::ProviderShare { max } => format!("its provider already carries the maximum share ({max})"),
         Reason::ShareCap { cap, left } => format!("a step moves at most {cap}; the next may follow in {left}"),
-        Reason::MinResidency { left } => format!("an economic move waits {left} more for minimum residency"),
+        Reason::MinResidency { left } => format!("an economic move must wait {left} more for the dwell time"),
         Reason::Frozen { reason } => format!("a freeze window is open: {reason}"),
         Reason::ApiTrouble { provider } => {
             let name = &fleet.providers[provider.at()].name;
             format!(
-                "the API of {name} is in trouble: only safety moves change what {name} carries, until it has been well for \
-                 {} or a person says so",
+                "the API of {name} is impaired: only safety moves change the traffic of {name} until the API has been \
+                 healthy for {} or an operator overrides it",
                 fleet.rules.up_after
             )
         }
         Reason::AutomationPaused { kind } => format!("automation is paused for {} moves", kind.word()),
-        Reason::RampHeld => "a person holds the ramps".to_owned(),
+        Reason::RampHeld => "an operator paused or aborted the ramps".to_owned(),
         Reason::NotWorthIt { margin } => format!("better, but not by the margin of {margin}"),
         Reason::Weighed(ruling) => ruling_sentence(ruling, fleet),
-        Reason::Evicted { endpoints, of } => format!("{endpoints} of {of} endpoints there have a notice of eviction"),
-        Reason::Doubted => "too much went down at once on too little agreement: held".to_owned(),
+        Reason::Evicted { endpoints, of } => format!("{endpoints} of {of} endpoints there have an eviction notice"),
+        Reason::Doubted => "mass-failure hold: too much went down at once, with too little agreement among probers".to_owned(),
         Reason::AllDownHeld => {
-            "everything permitted is down or only coming back: the weights from before stay".to_owned()
+            "every permitted region is down or still recovering, so the earlier weights stay".to_owned()
         }
         Reason::SafetyFirst => "economic moves wait until safety moves and drains are done".to_owned(),
         Reason::Unsettled { left } => {
-            format!("what moved where it would go has to settle first, {left} more")
+            format!("waiting {left} more for earlier moves to its destination to settle")
         }
         Reason::ReadyPods { region, ready } => {
             format!("limited by ready pods: {} has {ready}", fleet.regions[region.at()].name)
@@ -83,25 +83,25 @@ pub fn sentence(reason: &Reason, fleet: &Fleet) -> String {
     }
 }
 
-/// One alarm as a sentence, without full stop.
+/// Describes an alarm, without a full stop.
 #[must_use]
 pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
     match alarm {
         Alarm::AllDown { class } => {
             format!(
-                "{}: every permitted place is down, unknown or only coming back; the weights from before stay",
+                "{}: every permitted region is down, unknown or still recovering; the earlier weights stay",
                 fleet.class_name(*class)
             )
         }
         Alarm::NoPlace { class } => {
-            format!("{}: no permitted place at all; its requests are refused", fleet.class_name(*class))
+            format!("{}: no permitted region at all; its requests are refused", fleet.class_name(*class))
         }
         Alarm::Doubt { service } => format!(
-            "{}: more than half would go down on too little agreement; weights are held",
+            "{}: more than half of its capacity is reported down, with too little agreement; weights are held",
             fleet.services[service.at()].name
         ),
         Alarm::Shedding { class, group, shed } => format!(
-            "{} for {}: the living places cannot hold everything; {shed} is shed",
+            "{} for {}: the remaining regions cannot hold all the load; {shed} is shed",
             fleet.class_name(*class),
             fleet.groups[group.at()].name
         ),
@@ -113,7 +113,7 @@ pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
             format!("prober {name}: cut off for longer than the rules allow; its votes do not count")
         }
         Alarm::ApiTrouble { provider } => format!(
-            "the API of {} has been in trouble for longer than the rules allow; only safety moves change what it carries",
+            "the API of {} has been impaired for longer than the rules allow; only safety moves change its traffic",
             fleet.providers[provider.at()].name
         ),
         Alarm::Partition => {
@@ -121,7 +121,7 @@ pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
                 .to_owned()
         }
         Alarm::Followed { service } => format!(
-            "{}: what failed in one place came along when its traffic left; the fault is the requests' or the load's",
+            "{}: the failures followed the traffic to another region, so the requests or the load are the cause",
             fleet.services[service.at()].name
         ),
         Alarm::ClusterUnreachable { cluster, api_error } => {
@@ -133,17 +133,17 @@ pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
             format!("cluster {name} is unreachable and is not scaled: {cause}")
         }
         Alarm::Workload { pool, problem } => format!("{}: {}", fleet.pool_name(*pool), problem.message),
-        Alarm::PlanRefused { fault } => format!("the plan was refused and the one before stays: {fault}"),
+        Alarm::PlanRefused { fault } => format!("the plan was refused and the previous one stays active: {fault}"),
     }
 }
 
-/// How it is known that a prober is cut off, without full stop.
+/// Describes the evidence that a prober is cut off, without a full stop.
 #[must_use]
 pub fn cut_off_sentence(cut: &CutOff) -> String {
     match cut.cause {
         CutOffCause::References { reached } => format!("reaches only {reached} references"),
         CutOffCause::Contradicted { failing, targets, providers, others } => format!(
-            "calls {failing} of {targets} targets of {providers} providers failing that {others} others or more see well"
+            "reports {failing} of {targets} targets in {providers} providers as failing, but {others} or more other probers see them healthy"
         ),
     }
 }
@@ -153,18 +153,18 @@ fn slowness_sentence(against: u32, edges: u32, Slowness { took, usual }: Slownes
     format!("{against} of {edges} edges see {} ms instead of {} ms", took.0, usual.0)
 }
 
-/// How it is known that a provider's own API is in trouble, without full stop.
+/// Describes the evidence that a provider's API is impaired, without a full stop.
 fn api_sentence(trouble: &ApiTrouble) -> String {
     match &trouble.cause {
         ApiCause::Probed { failing, eligible, electorate, well_since } => {
-            let back = if well_since.is_some() { "; it answers again and must stay well for a time" } else { "" };
+            let back = if well_since.is_some() { "; it is responding again and must stay healthy for a while" } else { "" };
             format!("{failing} of {eligible} eligible probers outside it, of {electorate} in all, see it failing{back}")
         }
         ApiCause::Told { by, reason } => format!("{by} says so: {reason}"),
     }
 }
 
-/// Everything that was found besides verdicts, as remembered in `state`.
+/// All findings stored in `state`, other than verdicts.
 #[must_use]
 pub fn findings(state: &State, fleet: &Fleet) -> Vec<Finding> {
     let prober = |cut: &CutOff| {
@@ -183,7 +183,7 @@ pub fn findings(state: &State, fleet: &Fleet) -> Vec<Finding> {
             word: "failing",
             since: p.since,
             evidence: format!(
-                "{failing} of {of} probers {near} see it failing, {well} of {elsewhere} elsewhere see it well"
+                "{failing} of {of} probers {near} see it failing, {well} of {elsewhere} elsewhere see it healthy"
             ),
         })
     };
@@ -196,7 +196,7 @@ pub fn findings(state: &State, fleet: &Fleet) -> Vec<Finding> {
     let endpoint = |o: &Outlier| {
         let (word, evidence) = blame(&o.blame)?;
         let name = fleet.endpoints.get(o.endpoint.at())?.name.to_string();
-        let evidence = format!("{evidence}; its siblings are well, and it alone is left out");
+        let evidence = format!("{evidence}; its siblings are healthy, so only this endpoint is ejected");
         Some(Finding { kind: "endpoint", name, word, since: o.blame.since, evidence })
     };
     let service = |f: &Followed| followed(f, fleet);
@@ -211,7 +211,7 @@ pub fn findings(state: &State, fleet: &Fleet) -> Vec<Finding> {
             p.lost.iter().filter_map(|v| Some(fleet.vantages.get(v.at())?.name.to_string())).collect();
         let of = fleet.vantages.len();
         let evidence = format!(
-            "{} of {of} probers are lost to it while their places are seen well: {}",
+            "{} of {of} probers are unreachable although their regions are healthy: {}",
             names.len(),
             names.join(", ")
         );
@@ -224,7 +224,7 @@ pub fn findings(state: &State, fleet: &Fleet) -> Vec<Finding> {
     probers.chain(state.apis.iter().filter_map(api)).chain(paths).chain(places).collect()
 }
 
-/// What the edges find, and by how many; none where it is over.
+/// The status and evidence of a passive failure, or `None` if it has ended.
 fn blame(b: &Blame) -> Option<(&'static str, String)> {
     let word = match b.health {
         Health::Down => "failing",
@@ -244,23 +244,23 @@ fn followed(f: &Followed, fleet: &Fleet) -> Option<Finding> {
     let region = |r: RegionIx| Some(&fleet.regions.get(r.at())?.name);
     let (from, to) = (region(f.from)?, region(f.to)?);
     let evidence = match f.slow {
-        true => format!("most edges find {to} slow since it took what left {from}"),
+        true => format!("most edges find {to} slow since it took over traffic from {from}"),
         false => {
-            format!("{} of the requests failed in {from}, and {} in {to} since it took what left", f.origin, f.rate)
+            format!("{} of the requests failed in {from}, and {} in {to} since it took over the traffic", f.origin, f.rate)
         }
     };
     let name = fleet.services.get(f.service.at())?.name.to_string();
     Some(Finding { kind: "service", name, word: "followed by its problem", since: f.since, evidence })
 }
 
-/// One move as a sentence, without full stop: `payroll/eu for edge-de: 34 % moved (voluntary): drained by drain 7`.
+/// Describes a move, without a full stop: `payroll/eu for edge-de: 34 % moved (voluntary): drained by drain 7`.
 #[must_use]
 pub fn move_sentence(m: &Move, fleet: &Fleet) -> String {
     let (class, group) = (fleet.class_name(m.class), &fleet.groups[m.group.at()].name);
     format!("{class} for {group}: {} moved ({}): {}", m.share, m.kind.word(), sentence(&m.cause, fleet))
 }
 
-/// Names listed in a sentence at most; the rest is counted.
+/// Maximum names listed in a message. The rest are only counted.
 const NAMED_MAX: usize = 3;
 
 fn named(what: &str, names: &[String]) -> Option<String> {
@@ -272,8 +272,8 @@ fn named(what: &str, names: &[String]) -> Option<String> {
     }
 }
 
-/// What a plan changes besides weights, without full stop: which endpoints are taken out or put back and which places
-/// enter or leave the spill order of some class. Empty where none of this changed.
+/// Describes a plan's changes other than weights, without a full stop: endpoints excluded or restored, and regions that
+/// join or leave the spill order of some class. Empty if there are none.
 #[must_use]
 pub fn change_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
     let endpoints = |of: &Plan, not: &Plan| -> Vec<String> {
@@ -298,7 +298,7 @@ pub fn change_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
-/// The changes of the wanted replicas: `scales payroll/eu in gcp-nl-1 from 2 to 10`.
+/// Describes changes to the desired replicas: `scales payroll/eu in gcp-nl-1 from 2 to 10`.
 #[must_use]
 pub fn scaling_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<String> {
     let change = |(pool, _)| match (before.replicas_of(pool), after.replicas_of(pool)) {
@@ -310,7 +310,7 @@ pub fn scaling_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<St
     named("scales", &fleet.pools().filter_map(change).collect::<Vec<_>>())
 }
 
-/// Places that are in the spill order of some split of `after` and were neither in it nor carrying in `before`.
+/// Regions that are in the spill order of some split in `after`, but were neither in it nor weighted in `before`.
 fn spill_gains(before: &Plan, after: &Plan) -> BTreeSet<RegionIx> {
     let mut gained = BTreeSet::new();
     for s in &after.splits {

@@ -6,28 +6,28 @@ use crate::previous::ramp;
 use std::collections::BTreeMap;
 use tidegate_domain::{Mono, MoveKind, Pid, Ramp, RampPhase, Reason};
 
-/// What the tiers work on.
+/// The working state that the tiers modify.
 #[derive(Debug)]
 pub(crate) struct Work {
-    /// The standing plan.
+    /// The active plan.
     pub(crate) before: Ledger,
-    /// The plan being made.
+    /// The plan being built.
     pub(crate) now: Ledger,
-    /// Stands nowhere yet.
+    /// By split: it has no weights yet.
     pub(crate) fresh: Vec<bool>,
-    /// Moved by the safety tier in this cycle.
+    /// By split: the safety tier moved it in this cycle.
     pub(crate) touched: Vec<bool>,
-    /// Lost a place that is Down or unlawful.
+    /// By split: it lost a region that is Down or not permitted.
     pub(crate) vacated: Vec<bool>,
-    /// What a split waits for.
+    /// By split: the reasons it is waiting.
     pub(crate) waits: Vec<Vec<Reason>>,
     /// Regions that some split's goal would fill further.
     pub(crate) pending: Vec<bool>,
-    /// What the paced tiers are after, once they have run.
+    /// The goal of the paced tiers, once they have run.
     pub(crate) goal: Option<Ledger>,
     /// The step of this cycle, by split.
     steps: Vec<Option<MoveKind>>,
-    /// By split.
+    /// Keyed by split.
     pub(crate) ramps: BTreeMap<usize, Ramp>,
     pub(crate) wake: Option<Mono>,
     clock: Mono,
@@ -52,11 +52,11 @@ impl Work {
             clock: g.q.now,
         }
     }
-    /// Differs from the standing plan.
+    /// Whether the split differs from the active plan.
     pub(crate) fn changed(&self, split: usize) -> bool {
         self.before.row(split) != self.now.row(split) || self.before.loose[split] != self.now.loose[split]
     }
-    /// Last of all, so that nobody fills what rounding needs.
+    /// Must run last, so that no tier fills the headroom that rounding needs.
     pub(crate) fn round_down(&mut self, g: &Ground) {
         for split in &g.sequence {
             if self.changed(*split) {
@@ -67,22 +67,22 @@ impl Work {
             }
         }
     }
-    /// The safety tier has moved it in this cycle.
+    /// Whether the safety tier moved the split in this cycle.
     pub(crate) fn was_moved(&self, split: usize) -> bool {
         self.touched[split] && (self.fresh[split] || self.vacated[split] || self.changed(split))
     }
-    /// Took its paced step in this cycle.
+    /// Whether the split took a paced step in this cycle.
     pub(crate) fn has_stepped(&self, split: usize) -> bool {
         self.steps[split].is_some()
     }
-    /// The paced step that it took in this cycle.
+    /// The kind of paced step that the split took in this cycle.
     pub(crate) fn step_of(&self, split: usize) -> Option<MoveKind> {
         self.steps[split]
     }
     pub(crate) fn step_count(&self) -> usize {
         self.steps.iter().flatten().count()
     }
-    /// Asks for a cycle at `at`, if that is still to come.
+    /// Requests a cycle at `at`, if that is in the future.
     pub(crate) fn wake_at(&mut self, at: Option<Mono>) {
         let at = at.filter(|a| *a > self.clock);
         self.wake = self.wake.into_iter().chain(at).min();
@@ -91,11 +91,11 @@ impl Work {
         self.waits[split].push(reason);
         self.wake_at(until);
     }
-    /// Notes a paced step; `more`: the ramp goes on, with this memory.
+    /// Records a paced step. If `more` is set, the ramp continues with that controller state.
     pub(crate) fn stepped(&mut self, g: &Ground, split: usize, kind: MoveKind, more: Option<Pid>) {
         self.steps[split] = Some(kind);
         let (class, group) = (g.class_of(split), g.group_of(split));
-        // it may have waited at first in this very cycle
+        // The ramp may have been recorded as waiting earlier in this cycle.
         self.ramps.remove(&split);
         if let Some(pid) = more {
             let running = ramp(g, split, kind);
@@ -104,7 +104,7 @@ impl Work {
                 .insert(split, Ramp { class, group, kind, started, stepped: g.q.now, phase: RampPhase::Settling, pid });
         }
     }
-    /// A ramp of this kind, if one runs, only waits and goes on: it is one move, however long something holds it.
+    /// Keeps a running ramp of this kind while it waits. It remains one move however long it is held.
     pub(crate) fn keep_ramp(&mut self, g: &Ground, split: usize, kind: MoveKind) {
         let paused = g.q.view.intents.ramps_paused;
         let phase = if paused { RampPhase::Held } else { RampPhase::Settling };

@@ -1,22 +1,22 @@
-//! What an error of etcd, or of the way to it, means: an answer, or none; and whether the request may have happened.
+//! Classifies etcd and transport errors, including whether the request may have taken effect.
 
 use etcd_client::Error;
 use std::error::Error as _;
 use tidegate_store::{Changed, Reason, StoreError};
 use tonic::{Code, Status};
 
-/// What was said instead of an answer.
+/// A failed etcd request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The revision asked for is compacted.
+    /// The requested revision is compacted.
     Compacted,
-    /// The revision asked for has not been yet.
+    /// The requested revision does not exist yet.
     Future,
     /// The lease does not exist.
     NoLease,
     /// The member's database is at its quota.
     Full,
-    /// The request itself is wrong.
+    /// The request is invalid.
     Refused(String),
     /// This member did not answer; another may.
     Away { reason: Reason, why: String, changed: Changed },
@@ -26,7 +26,7 @@ impl Fault {
     pub(crate) fn away(reason: Reason, why: impl Into<String>, changed: Changed) -> Self {
         Self::Away { reason, why: why.into(), changed }
     }
-    /// For callers to whom a lease or a revision means nothing more.
+    /// Converts to a store error, for callers that need no lease or revision details.
     pub(crate) fn plain(self) -> StoreError {
         match self {
             Self::Compacted | Self::Future => {
@@ -38,7 +38,7 @@ impl Fault {
                 works: "at its quota etcd takes no write; make room or raise the quota, then disarm its alarm NOSPACE \
                         (`tidegate explain runbook store-full`)",
             },
-            Self::Refused(what) => StoreError::Invalid { what: format!("this, says etcd: {what}") },
+            Self::Refused(what) => StoreError::Invalid { what: format!("this request, according to etcd: {what}") },
             Self::Away { reason, why, changed } => StoreError::Unavailable { reason, why, changed },
         }
     }
@@ -63,7 +63,7 @@ impl From<Error> for Fault {
     }
 }
 
-/// etcd's errors are told apart by their text (its `rpctypes/error.go`): one code stands for several of them.
+/// Matches etcd's errors by their text (see its `rpctypes/error.go`), because several share one status code.
 fn of_status(status: &Status) -> Fault {
     let said = status.message();
     if never_sent(status) || said.starts_with("Service was not ready") {
@@ -78,7 +78,7 @@ fn of_status(status: &Status) -> Fault {
         Code::Unauthenticated | Code::PermissionDenied => Fault::away(Reason::Denied, said, Changed::No),
         Code::InvalidArgument | Code::FailedPrecondition if of_access => Fault::away(Reason::Denied, said, Changed::No),
         Code::InvalidArgument => Fault::Refused(said.to_owned()),
-        // Said before anything is proposed, by a member without a leader or with too many proposals under way.
+        // A member without a leader, or with too many proposals in flight, returns these before proposing anything.
         Code::Unavailable if said.ends_with("no leader") => Fault::away(Reason::NoLeader, said, Changed::No),
         Code::ResourceExhausted if said.contains("too many requests") => {
             Fault::away(Reason::TimedOut, said, Changed::No)
@@ -92,7 +92,7 @@ fn of_status(status: &Status) -> Fault {
     }
 }
 
-/// Whether no connection came about.
+/// Whether the connection was never established.
 fn never_sent(status: &Status) -> bool {
     let mut cause = status.source();
     while let Some(error) = cause {
@@ -104,7 +104,7 @@ fn never_sent(status: &Status) -> bool {
     false
 }
 
-/// The last words of a chain of causes are those that help: `Connection refused`, `invalid peer certificate`.
+/// Returns the root cause, which is the useful part: `Connection refused`, `invalid peer certificate`.
 fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let mut last = error;
     while let Some(cause) = last.source() {

@@ -1,9 +1,9 @@
-//! Blobs that were read or written lately. What a hash names never changes, and the members may be far.
+//! A cache of recently read or written blobs. Blobs are immutable, and the members may be far away.
 
 use std::collections::{BTreeMap, VecDeque};
 use tidegate_store::record::BlobHash;
 
-/// Bytes that are kept at the most: the plans and the fleet of the last decisions.
+/// Cache size in bytes, enough for the plans and fleet of recent decisions.
 const MOST: usize = 16 * 1024 * 1024;
 
 #[derive(Default)]

@@ -1,10 +1,10 @@
-//! The store on etcd: the same trait and the same conformance suite as `embedded`, for servers on more than one machine.
+//! The etcd backend of the store, for servers on several hosts. It implements the same trait and passes the same
+//! conformance suite as `embedded`.
 //!
-//! Owns which member is asked, for how long, and what a missing answer means. Refuses to decide, and to keep anything
-//! that is not in etcd: every answer is read from a majority. Needs `protoc` to build, so it stands behind the feature
-//! `etcd` of the programs.
+//! Handles member selection, timeouts and writes with unknown outcomes. Reads are linearizable, and only immutable
+//! blobs are cached. Building needs `protoc`, so programs include it behind their `etcd` feature.
 //!
-//! Under the prefix stand `k/KEY`, `b/HASH` (blobs), `l/LEASE` (signs of life), `format`, and `fence`, which shuts out late
+//! Keys under the prefix: `k/KEY`, `b/HASH` (blobs), `l/LEASE` (keep-alives), `format`, and `fence`, which blocks late
 //! writes.
 
 mod fault;

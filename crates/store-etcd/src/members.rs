@@ -1,7 +1,7 @@
-//! Which member is asked: the one that answered last, and the next one as soon as it does not.
+//! Member failover: requests go to the member that answered last, and move to the next when it fails.
 //!
-//! Each member has a client of its own. `etcd-client` spreads requests over one balanced channel, which prefers whoever
-//! has the fewest requests waiting: a dead member, who refuses at once, is asked most.
+//! Each member has its own client. The balanced channel of `etcd-client` prefers the member with the fewest pending
+//! requests, so a dead member that refuses immediately would get most of them.
 
 use crate::fault::Fault;
 use crate::place::Place;
@@ -13,21 +13,21 @@ use std::time::Duration;
 use tidegate_store::{Changed, Reason};
 use tokio::time::{Instant, sleep, timeout};
 
-/// A read without an answer for so long is asked of another member.
+/// Timeout after which a read moves to another member.
 const READ: Duration = Duration::from_millis(750);
-/// A write without an answer for so long is in doubt.
+/// Timeout after which a write's outcome is unknown.
 const WRITE: Duration = Duration::from_secs(2);
-/// No call goes on for longer than this and one more attempt.
+/// Time limit of a call. The attempt in progress may still finish.
 const CALL: Duration = Duration::from_secs(4);
-/// After a round of all members.
+/// Pause after trying all members.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Whether a request may be sent again when it is not known whether it happened.
+/// Whether a request may be retried when its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Again {
-    /// A read, or a sign of life: twice is once, and another member is asked soon.
+    /// A read or keep-alive: idempotent, and retried on another member after a short timeout.
     Read,
-    /// A write of which twice is once.
+    /// An idempotent write.
     Same,
     /// A write that must not happen twice.
     Never,
@@ -70,7 +70,7 @@ impl Members {
         &self.place
     }
 
-    /// Asks member after member until one answers.
+    /// Tries each member in turn until one answers.
     pub(crate) async fn ask<T, F, Fut>(&self, again: Again, call: F) -> Result<T, Fault>
     where
         F: Fn(Client) -> Fut,
@@ -105,8 +105,8 @@ impl Members {
         }
     }
 
-    /// Asks one member. Its connection is given up with a missing answer: a machine that went without a word leaves one
-    /// that looks well for many minutes.
+    /// Calls one member. Drops the connection on failure, because one to a vanished host looks healthy for many
+    /// minutes.
     async fn attempt<T, F, Fut>(&self, at: usize, patience: Duration, call: &F) -> Result<T, Fault>
     where
         F: Fn(Client) -> Fut,
@@ -123,7 +123,7 @@ impl Members {
         answer
     }
 
-    /// The client of one member. With a user this asks for a token; else it only prepares a connection.
+    /// Returns one member's client. With a user this fetches a token. Otherwise it connects lazily.
     pub(crate) async fn client(&self, at: usize) -> Result<Client, Fault> {
         let member = &self.all[at];
         if let Some(client) = member.client() {
@@ -146,7 +146,7 @@ impl Members {
     pub(crate) fn current(&self) -> usize {
         self.current.load(Ordering::Relaxed)
     }
-    /// Turns to the next member, unless somebody did so already.
+    /// Switches to the next member, unless another call already has.
     pub(crate) fn leave(&self, at: usize) {
         let next = (at + 1) % self.all.len();
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
@@ -165,7 +165,7 @@ impl Members {
     }
 }
 
-/// One word for what all members said or did not say.
+/// Combines the members' failures into one reason for the cluster.
 fn verdict(reasons: &[Reason]) -> Reason {
     let count = |wanted: &[Reason]| reasons.iter().filter(|r| wanted.contains(r)).count();
     let away = count(&[Reason::Unreachable, Reason::TimedOut]);

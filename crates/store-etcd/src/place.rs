@@ -1,4 +1,5 @@
-//! Where an etcd is and how it is spoken to: addresses, prefix, and files that are read again at each new connection.
+//! etcd connection settings: member addresses, key prefix, and credential files that are reread for each new
+//! connection.
 
 use etcd_client::{Certificate, ConnectOptions, Identity, TlsOptions};
 use std::fmt;
@@ -6,14 +7,14 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// What a place begins with.
+/// The URL scheme of an etcd store.
 const SCHEME: &str = "etcd://";
-/// Keys begin so where nothing else is said.
+/// The default key prefix.
 const PREFIX: &str = "/tidegate";
 /// How long a member may take to accept a connection.
 const CONNECT: Duration = Duration::from_secs(1);
 
-/// Why a place or its files cannot be used; names the text or file and its mend.
+/// An unusable address or credential file. The message names it and gives a hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlaceError(String);
 impl fmt::Display for PlaceError {
@@ -23,13 +24,13 @@ impl fmt::Display for PlaceError {
 }
 impl std::error::Error for PlaceError {}
 
-/// What opens a guarded etcd: flags that every program with a store there has.
+/// etcd TLS and authentication flags, shared by all programs that use an etcd store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct Access {
-    /// PEM of the authority that signed the certificates of etcd's members: speaks TLS with them.
+    /// PEM of the CA that signed the etcd members' certificates. Enables TLS.
     #[arg(long = "store-ca", value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// PEM of this program's certificate for etcd.
+    /// PEM of this program's client certificate for etcd.
     #[arg(long = "store-cert", value_name = "FILE", requires = "key", requires = "ca")]
     pub certificate: Option<PathBuf>,
     /// PEM of its key, mode 0600.
@@ -38,11 +39,11 @@ pub struct Access {
     /// `USER:PASSWORD` for etcd on one line, mode 0600.
     #[arg(long = "store-user", value_name = "FILE")]
     pub user: Option<PathBuf>,
-    /// What the members' databases may grow to, as their `--quota-backend-bytes` says: the last 15 % are for safety moves. etcd 3.6 says
-    /// it by itself.
+    /// The members' `--quota-backend-bytes`. The last 15 % are reserved for safety moves. Not needed from etcd 3.6,
+    /// which reports it.
     #[arg(long = "store-quota", value_name = "BYTES")]
     pub quota: Option<u64>,
-    /// Plain text may leave the machine: the program's own flag for all that it says.
+    /// Allows plaintext to remote hosts. Set from the program's own `--insecure-plaintext` flag.
     #[arg(skip)]
     pub insecure_plaintext: bool,
 }
@@ -52,9 +53,9 @@ pub struct Access {
 pub struct Place {
     /// `HOST:PORT` of members, the preferred ones first.
     pub members: Vec<String>,
-    /// What all keys begin with; no `/` at its end.
+    /// The key prefix, without a trailing `/`.
     pub prefix: String,
-    /// Files.
+    /// Credential files and quota.
     pub access: Access,
 }
 
@@ -62,21 +63,21 @@ impl FromStr for Place {
     type Err = PlaceError;
     /// `etcd://HOST:PORT,HOST:PORT/PREFIX`; the prefix may be left out.
     fn from_str(text: &str) -> Result<Self, PlaceError> {
-        // A password is not repeated.
+        // Never echo a password.
         let shown = text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, rest)| format!("…@{rest}"));
         let wrong = |what: &str| {
             PlaceError(format!("`{shown}` names no etcd ({what}): write `etcd://HOST:2379,HOST:2379,HOST:2379/PREFIX`"))
         };
         let rest = text.strip_prefix(SCHEME).ok_or_else(|| wrong("it does not begin with `etcd://`"))?;
         if rest.contains('@') {
-            return Err(wrong("user and password stand in a file of their own"));
+            return Err(wrong("user and password belong in a file of their own"));
         }
         let (hosts, prefix) = rest.find('/').map_or((rest, PREFIX), |at| rest.split_at(at));
         let members: Vec<String> = hosts.split(',').map(str::to_owned).collect();
         for member in &members {
             let port = member.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-                return Err(wrong(&format!("`{member}` is no HOST:PORT")));
+                return Err(wrong(&format!("`{member}` is not HOST:PORT")));
             }
         }
         let prefix = prefix.trim_end_matches('/');
@@ -91,12 +92,12 @@ impl fmt::Display for Place {
 }
 
 impl Place {
-    /// Whether this text means an etcd, and not a directory.
+    /// Whether the text names an etcd store and not a directory.
     #[must_use]
     pub fn is_meant(text: &str) -> bool {
         text.starts_with(SCHEME)
     }
-    /// Members to whom plain text would leave the machine.
+    /// Returns the remote members that would be contacted in plaintext.
     fn exposed(&self) -> Vec<&str> {
         let local = |member: &str| {
             let host = member.rsplit_once(':').map_or(member, |(host, _)| host).trim_matches(['[', ']']);
@@ -109,18 +110,19 @@ impl Place {
         let scheme = if self.access.ca.is_some() { "https" } else { "http" };
         format!("{scheme}://{member}")
     }
-    /// Reads the files as they are now: a renewed certificate or password counts from the next connection on.
+    /// Builds connect options from the current files, so that a renewed certificate or password applies from the next
+    /// connection.
     pub(crate) fn options(&self) -> Result<ConnectOptions, PlaceError> {
         let Access { ca, certificate, key, user, quota: _, insecure_plaintext } = &self.access;
         let exposed = self.exposed();
         if !exposed.is_empty() && !insecure_plaintext {
-            let mend = "name the authority of its certificates by --store-ca, or say --insecure-plaintext where the network itself is trusted";
+            let mend = "name the CA of its certificates with --store-ca, or pass --insecure-plaintext if the network is trusted";
             return Err(PlaceError(format!("plain text would be spoken to {}: {mend}", exposed.join(", "))));
         }
         let mut options = ConnectOptions::new()
             .with_connect_timeout(CONNECT)
             .with_tcp_keepalive(Duration::from_secs(10))
-            // A member without a leader says so at once instead of waiting for one.
+            // Make a member without a leader fail immediately instead of waiting for one.
             .with_require_leader(true)
             .with_auto_token_refresh(true);
         if let Some(ca) = ca {
@@ -169,8 +171,8 @@ mod tests {
     fn a_wrong_place_is_told_with_its_mend() {
         for (text, what) in [
             ("/var/lib/tidegate", "does not begin"),
-            ("etcd://", "`` is no HOST:PORT"),
-            ("etcd://a,b:1", "`a` is no HOST:PORT"),
+            ("etcd://", "`` is not HOST:PORT"),
+            ("etcd://a,b:1", "`a` is not HOST:PORT"),
             ("etcd://a:2379,:2379", "`:2379` is no"),
             ("etcd://root:secret@a:2379", "file of their own"),
         ] {
@@ -196,7 +198,7 @@ mod tests {
     fn plain_text_stays_on_the_machine_unless_that_is_wanted() {
         let mut place: Place = "etcd://localhost:2379,10.0.1.5:2379".parse().unwrap();
         let refused = place.options().unwrap_err().to_string();
-        assert!(refused.contains("10.0.1.5:2379: name the authority") && !refused.contains("localhost"), "{refused}");
+        assert!(refused.contains("10.0.1.5:2379: name the CA") && !refused.contains("localhost"), "{refused}");
         place.access.insecure_plaintext = true;
         place.options().unwrap();
     }

@@ -1,24 +1,24 @@
-//! How much of etcd's quota is left, and for whom. At its quota etcd takes no write of anybody, so the last part is for safety moves.
+//! Tracks etcd's quota. At its quota etcd rejects all writes, so the last part is reserved for safety moves.
 
 use tidegate_store::{Op, Txn, Urgency};
 
-/// The part of the quota that is for safety moves alone, in percent.
+/// Percentage of the quota reserved for safety moves.
 const RESERVE: u64 = 15;
 
-/// What the members said last.
+/// Database usage as last reported by a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Room {
-    /// Bytes of the database that hold something. What compaction has freed is filled again before the file grows.
+    /// Bytes in use. Space freed by compaction is reused before the file grows.
     pub(crate) used: u64,
-    /// What it may grow to; 0: nobody has said.
+    /// The quota in bytes, or 0 if unknown.
     pub(crate) quota: u64,
 }
 impl Room {
-    /// What is to be left for safety moves.
+    /// The full size of the reserve.
     pub(crate) fn wanted(self) -> u64 {
         self.quota / 100 * RESERVE
     }
-    /// What is left for them.
+    /// The remaining reserve.
     pub(crate) fn reserve(self) -> u64 {
         self.quota.saturating_sub(self.used).min(self.wanted())
     }
@@ -26,7 +26,7 @@ impl Room {
     pub(crate) fn is_short(self) -> bool {
         self.reserve() < self.wanted()
     }
-    /// Whether there is none for this: whatever only takes away, or compares, needs none.
+    /// Whether the transaction must be rejected for lack of space. Deletes and compares need none.
     pub(crate) fn refuses(self, txn: &Txn) -> bool {
         let writes = txn.ops.iter().any(|op| matches!(op, Op::Put { .. }));
         writes && txn.urgency == Urgency::Ordinary && self.is_short()

@@ -1,4 +1,4 @@
-//! Everything as it stood at one revision: etcd keeps old ones until it compacts.
+//! A snapshot that reads at one revision, which etcd retains until it compacts.
 
 use crate::store::{Inner, wait};
 use crate::words::{end_of, row, signed};

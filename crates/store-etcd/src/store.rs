@@ -1,4 +1,5 @@
-//! The store: calls that block, on a runtime of their own, so that a busy caller delays neither leases nor watches.
+//! The `Store` implementation. Blocking calls run on a dedicated runtime, so that a busy caller delays neither leases
+//! nor watches.
 
 use crate::fault::Fault;
 use crate::kept::Kept;
@@ -28,31 +29,32 @@ use tidegate_store::{
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinSet;
 
-/// The format of what stands under the prefix.
+/// Format version of the data under the prefix.
 const FORMAT: u64 = 1;
-/// Keys that one request reads: a block of the journal.
+/// Keys per range request: one block of the journal.
 const PAGE: i64 = 256;
-/// Answers of etcd may be as large as a page of the largest values; tonic takes 4 MiB unless told otherwise.
+/// Maximum response size, enough for a page of the largest values. tonic's default is 4 MiB.
 pub(crate) const ANSWER_MAX: usize = 64 * 1024 * 1024;
-/// Between two tries to open a store that is away.
+/// Retry interval for opening an unavailable store.
 const AGAIN: Duration = Duration::from_secs(1);
-/// Blobs that are asked for, or sent, at once.
+/// Maximum concurrent blob requests.
 const AT_ONCE: usize = 16;
-/// A blob of more bytes is not sent before it is known that it is missing: most often it is the fleet, which is there.
+/// Larger blobs are uploaded only after checking that they are missing. Usually it is the fleet, which is already
+/// stored.
 const SMALL: usize = 64 * 1024;
-/// What still works when only the reserve is left.
+/// Message for when only the reserve is left.
 const RESERVED: &str = "the last part of etcd's quota is for records of safety moves, and reads go on; make room or raise the quota \
                         (`tidegate explain runbook store-full`)";
-/// How often the members are asked how they are.
+/// Interval between status polls.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// Shared by calls, watches and the look at the members.
+/// State shared by calls, watches and the status poll.
 pub(crate) struct Inner {
     pub(crate) members: Members,
     pub(crate) keys: Keys,
     /// Version of the fence as last seen. Every write compares it.
     fence: AtomicI64,
-    /// A write of a lower fence is in doubt: the fence must be raised to this before anything is read.
+    /// The version that the fence must reach before any read, because a write under a lower one has an unknown outcome.
     owed: AtomicI64,
     leases: AtomicU64,
     pub(crate) watches: AtomicU64,
@@ -80,10 +82,10 @@ impl Drop for Etcd {
 }
 
 impl Etcd {
-    /// Opens the store, or makes an empty one where there has never been any.
+    /// Opens the store, or creates an empty one if there has never been one.
     ///
     /// # Errors
-    /// [`StoreError::Unavailable`] when no majority answers in a few seconds, or the access is refused;
+    /// [`StoreError::Unavailable`] when no majority answers in a few seconds, or access is denied;
     /// [`StoreError::Newer`] when a newer build wrote it.
     pub fn open(place: Place) -> Result<Self, StoreError> {
         let closed = |e: std::io::Error| StoreError::unavailable(Reason::Closed, e.to_string(), Changed::No);
@@ -109,10 +111,10 @@ impl Etcd {
         Ok(store)
     }
 
-    /// Opens the store as soon as it answers; the log says for what it waits.
+    /// Opens the store, retrying and logging until it answers.
     ///
     /// # Errors
-    /// Those of [`Self::open`] that only a person can mend.
+    /// Those of [`Self::open`] that need operator action.
     pub async fn wait_for(place: Place) -> Result<Self, StoreError> {
         loop {
             let here = place.clone();
@@ -127,7 +129,7 @@ impl Etcd {
         }
     }
 
-    /// Does the work on the store's own runtime; the caller only waits.
+    /// Runs the work on the store's runtime and blocks until it ends.
     fn run<T, F, Fut>(&self, work: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
@@ -145,7 +147,7 @@ fn closed() -> StoreError {
     StoreError::unavailable(Reason::Closed, "the store was closed", Changed::Perhaps)
 }
 
-/// Does all of it, some at once; the answers are in the order of the questions.
+/// Runs the work with bounded concurrency and returns the results in input order.
 async fn together<A, T, F, Fut>(all: Vec<A>, work: F) -> Result<Vec<T>, StoreError>
 where
     T: Send + 'static,
@@ -166,7 +168,7 @@ where
     }
 }
 
-/// Does the work on that runtime; the caller only waits.
+/// Runs the work on `runtime` and blocks until it ends.
 pub(crate) fn wait<T: Send + 'static>(
     runtime: &Handle,
     work: impl Future<Output = Result<T, StoreError>> + Send + 'static,
@@ -211,15 +213,15 @@ impl Inner {
         }
     }
 
-    /// After a write without an answer: raises the fence that it carried, so that it has happened now or never will. It may
-    /// still lie in the socket of a member that stands still.
+    /// Settles a write with an unknown outcome by raising the fence that it carried, so that it has either happened or
+    /// never will. It may still sit in the socket of a stalled member.
     async fn settle(&self) -> Result<(), Fault> {
         while self.fence.load(Ordering::SeqCst) < self.owed.load(Ordering::SeqCst) {
             let at = self.fence.load(Ordering::SeqCst);
             match self.fenced(Again::Same, at, &[], &[TxnOp::put(self.keys.fence(), "", None)]).await {
                 Ok(answer) if answer.succeeded() => self.fence.store(at + 1, Ordering::SeqCst),
                 Ok(answer) => self.fence.store(version_of(&answer), Ordering::SeqCst),
-                // Nothing can be written now, the late write neither.
+                // Nothing can be written now, including the late write.
                 Err(Fault::Full) => return Ok(()),
                 Err(fault) => return Err(fault),
             }
@@ -239,7 +241,7 @@ impl Inner {
         self.members.ask(again, call).await
     }
 
-    /// Writes once or not at all, behind the fence.
+    /// Writes at most once, guarded by the fence.
     async fn commit(&self, when: &[Compare], ops: &[TxnOp]) -> Result<TxnResponse, Fault> {
         let again = if ops.is_empty() { Again::Read } else { Again::Never };
         loop {
@@ -253,7 +255,7 @@ impl Inner {
             if answer.succeeded() || version_of(&answer) == fence {
                 return Ok(answer);
             }
-            // Not the caller's compares failed, but the fence was raised: nothing was written, so it is sent again.
+            // The fence was raised, and the caller's compares were not at fault. Nothing was written, so retry.
             self.fence.store(version_of(&answer), Ordering::SeqCst);
         }
     }
@@ -274,7 +276,7 @@ impl Inner {
         }
         self.settle().await.map_err(Fault::plain)?;
         let reads: Vec<TxnOp> = keys.iter().map(|key| TxnOp::get(self.keys.key(key), None)).collect();
-        // A transaction that only reads is answered by a majority too, and all of it at one revision.
+        // A read-only transaction is linearizable too, and reads everything at one revision.
         let txn = etcd_client::Txn::new().and_then(reads);
         let call = |client: etcd_client::Client| {
             let txn = txn.clone();
@@ -294,7 +296,7 @@ impl Inner {
         let (mut from, mut at, mut rows) = (from.into_bytes(), None, Vec::new());
         loop {
             let page = self.read(from, options.clone()).await.map_err(Fault::plain)?;
-            // All pages are read as of the first.
+            // Read all pages at the first page's revision.
             let revision = *at.get_or_insert(revision_of(page.header()));
             options = options.with_revision(signed(revision));
             for found in page.kvs() {
@@ -328,7 +330,7 @@ impl Inner {
             Err(fault) => Err(fault.plain()),
         }
     }
-    /// etcd does not say which lease it misses.
+    /// Finds the missing lease, because etcd's error does not name it.
     async fn ended(&self, leases: &[LeaseId]) -> u64 {
         for lease in leases.iter().skip(1) {
             let id = signed(lease.0);
@@ -343,21 +345,21 @@ impl Inner {
     async fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
         let seconds = signed(ttl.0.div_ceil(1000).max(1));
         let call = |client: etcd_client::Client| async move { client.lease_client().grant(seconds, None).await };
-        // One that was granted without an answer ends by itself.
+        // A lease granted without a response expires by itself.
         let granted = self.members.ask(Again::Same, call).await.map_err(Fault::plain)?;
         self.leases.fetch_add(1, Ordering::Relaxed);
         Ok(LeaseId(unsigned(granted.id())))
     }
 
-    /// A leader that stood still and has been replaced may confirm a lease that its successor ends, or has ended. So a key
-    /// is written under the lease afterwards: a majority must take it, in the same term, and only while the lease is there.
+    /// A stalled and replaced etcd leader may confirm a lease that its successor expires. So a key is then written
+    /// under the lease, which needs a majority, the same term and a live lease.
     async fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
         let (id, key) = (signed(lease.0), self.keys.lease(lease));
         let call = |mut client: etcd_client::Client| {
             let key = key.clone();
             async move {
                 let (mut signs, mut answers) = client.lease_client().keep_alive(id).await?;
-                // The crate keeps the first answer to itself.
+                // `etcd-client` consumes the first response itself.
                 signs.keep_alive().await?;
                 let gone = || Error::LeaseKeepAliveError("no answer".to_owned());
                 let answer = answers.message().await?.ok_or_else(gone)?;
@@ -392,7 +394,7 @@ impl Inner {
                 return Ok(());
             }
         }
-        // Written once: each time more would stay in etcd's history.
+        // Write only if missing, because every rewrite would stay in etcd's history.
         let missing = Compare::version(key.as_str(), CompareOp::Equal, 0);
         let txn = etcd_client::Txn::new().when([missing]).and_then([TxnOp::put(key, bytes.clone(), None)]);
         let call = |mut client: etcd_client::Client| {
@@ -438,7 +440,7 @@ impl Inner {
         Ok(gone)
     }
 
-    /// Looks at the members now and then, so that the health is known without a call.
+    /// Polls member status periodically, so that health is known without a call.
     async fn look_on(&self) {
         loop {
             let call = |mut client: etcd_client::Client| async move { client.status().await };
@@ -460,9 +462,9 @@ impl Inner {
             tokio::time::sleep(LOOK).await;
         }
     }
-    /// What a member says of its database.
+    /// Updates quota usage from a member's status.
     fn measure(&self, status: &StatusResponse) -> Room {
-        // Before etcd 3.4 only the whole file is known, before 3.6 not the quota.
+        // etcd reports used bytes only from 3.4, and the quota only from 3.6.
         let used = Some(status.raft_used_db_size()).filter(|used| *used > 0).unwrap_or(status.db_size());
         let quota = self.members.place().access.quota.unwrap_or(unsigned(status.db_size_quota()));
         let room = Room { used: unsigned(used), quota };
@@ -474,7 +476,7 @@ impl Inner {
         match error {
             Some(StoreError::Unavailable { .. }) => health.0 = HealthMode::Down,
             Some(StoreError::Full { .. }) => health.0 = HealthMode::Full,
-            // A full database answers reads all the same.
+            // A full database still answers reads.
             _ if health.0 == HealthMode::Down => health.0 = HealthMode::Good,
             _ => {}
         }
@@ -487,7 +489,7 @@ impl Inner {
 fn revision_of(header: Option<&ResponseHeader>) -> u64 {
     header.map_or(0, |header| unsigned(header.revision()))
 }
-/// The read that a transaction makes where its compares fail.
+/// Returns the read in a transaction's response, such as that of its failure branch.
 fn read_of(answer: &TxnResponse) -> Option<GetResponse> {
     answer.op_responses().into_iter().find_map(|done| match done {
         TxnOpResponse::Get(read) => Some(read),

@@ -1,4 +1,4 @@
-//! Watches: a stream from one member, taken up at another where it ended, without a gap and without a change twice.
+//! Watches that stream from one member and resume on another, without gaps or duplicates.
 
 use crate::fault::Fault;
 use crate::members::Again;
@@ -12,15 +12,15 @@ use tidegate_store::record::Batch;
 use tidegate_store::{Feed, StoreError, WatchEnd};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-/// How often a member is asked to say something.
+/// Interval between progress requests.
 const PULSE: Duration = Duration::from_secs(1);
-/// A member that says nothing for so long is left.
+/// A member silent for this long is abandoned.
 const SILENT: Duration = Duration::from_secs(3);
-/// Between two tries to find one that speaks.
+/// Delay before trying the next member.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// Where a stream is asked to begin, for changes from `from` on: one revision earlier. At the revision of a compaction
-/// etcd may have forgotten deletes and not say so; one before it, it says so.
+/// Returns the start revision for watching from `from`, which is one earlier. At exactly the compaction revision etcd
+/// may silently omit deletes. One revision earlier, it reports the compaction.
 fn begin(from: u64) -> i64 {
     signed(from.saturating_sub(1).max(1))
 }
@@ -35,7 +35,7 @@ pub(crate) async fn reaches_back(inner: &Inner, from: u64) -> Result<(), StoreEr
     }
 }
 
-/// Only a watch that comes too late is told how far history reaches.
+/// Finds the oldest watchable revision, which etcd reveals only to a watch that starts too early.
 async fn oldest(inner: &Inner) -> Result<u64, StoreError> {
     let key = inner.keys.fence();
     let call = |client: Client| {
@@ -47,7 +47,7 @@ async fn oldest(inner: &Inner) -> Result<u64, StoreError> {
                     return Ok(unsigned(said.compact_revision()) + 1);
                 }
             }
-            Err(etcd_client::Error::WatchError("it ended without a word".to_owned()))
+            Err(etcd_client::Error::WatchError("the watch ended without a response".to_owned()))
         }
     };
     inner.members.ask(Again::Read, call).await.map_err(Fault::plain)
@@ -59,11 +59,11 @@ enum End {
     Reader,
     /// The oldest revision that is left.
     Compacted(u64),
-    /// The member does not speak any more.
+    /// The member stopped responding.
     Away(String),
 }
 
-/// Fills `feed` until its reader goes, or cannot be told everything.
+/// Fills `feed` until its reader goes or changes can no longer be delivered without a gap.
 pub(crate) async fn follow(inner: Arc<Inner>, prefix: String, from: u64, feed: Feed) {
     inner.watches.fetch_add(1, Ordering::Relaxed);
     let mut next = from;
@@ -80,7 +80,7 @@ pub(crate) async fn follow(inner: Arc<Inner>, prefix: String, from: u64, feed: F
                 break;
             }
             End::Away(why) => {
-                tracing::debug!(prefix, next, why, "the watch is taken up elsewhere");
+                tracing::debug!(prefix, next, why, "resuming the watch on another member");
                 inner.members.leave(at);
                 sleep(AGAIN).await;
             }
@@ -128,7 +128,7 @@ async fn stream(inner: &Inner, at: usize, prefix: &str, next: &mut u64, feed: &F
     }
 }
 
-/// Hands on what is new of an answer, a batch for each revision. etcd never splits one over two answers.
+/// Forwards a response's new events, one batch per revision. etcd never splits a revision across responses.
 fn hand_on(inner: &Inner, said: &WatchResponse, next: &mut u64, feed: &Feed) -> Option<End> {
     if said.compact_revision() > 0 {
         return Some(End::Compacted(unsigned(said.compact_revision()) + 1));

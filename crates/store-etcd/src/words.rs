@@ -1,10 +1,10 @@
-//! The trait's words in etcd's, and back. Pure.
+//! Pure conversions between the store's types and etcd's.
 
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, TxnOp};
 use tidegate_store::record::Row;
 use tidegate_store::{Condition, LeaseId, Op, StoreError};
 
-/// Where things stand under the prefix of a store.
+/// The key layout under a store's prefix.
 #[derive(Debug, Clone)]
 pub(crate) struct Keys {
     prefix: String,
@@ -28,13 +28,13 @@ impl Keys {
     pub(crate) fn fence(&self) -> String {
         format!("{}/fence", self.prefix)
     }
-    /// The key as the trait knows it.
+    /// Strips the prefix from an etcd key.
     pub(crate) fn own(&self, key: &[u8]) -> Result<String, StoreError> {
         let own = key.strip_prefix(self.key("").as_bytes()).and_then(|rest| std::str::from_utf8(rest).ok());
         own.map(str::to_owned).ok_or_else(|| StoreError::Corrupt {
             file: format!("etcd under {}", self.prefix),
             what: format!("the key {}", String::from_utf8_lossy(key)),
-            mend: "Tidegate did not write it: take it away",
+            mend: "Tidegate did not write it: delete it",
         })
     }
     pub(crate) fn compare(&self, key: &str, condition: &Condition) -> Compare {
@@ -59,7 +59,7 @@ impl Keys {
     }
 }
 
-/// Ids and revisions of etcd are positive; a number that is not one of them becomes one that nothing has.
+/// etcd's ids and revisions are positive `i64`s. A larger number maps to one that matches nothing.
 pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -80,7 +80,7 @@ pub(crate) fn row(found: &KeyValue) -> Row {
 /// The first key after all that begin with `prefix`.
 pub(crate) fn end_of(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
-    // UTF-8 has no byte 0xff: the last one can always be raised.
+    // UTF-8 has no byte 0xff, so the last byte can always be incremented.
     if let Some(last) = end.last_mut() {
         *last += 1;
     }

@@ -1,4 +1,4 @@
-//! The trait that every backend implements, and the words of a transaction.
+//! The `Store` trait that every backend implements, and the transaction types.
 
 use crate::error::{Changed, Reason, StoreError};
 use crate::record::{BLOB_MAX, BlobHash, Row};
@@ -10,14 +10,14 @@ use tidegate_domain::Millis;
 
 /// The longest key in bytes.
 pub const KEY_MAX: usize = 512;
-/// The largest value behind a key in bytes; larger bodies are blobs.
+/// Maximum value size in bytes. Larger data must be stored as blobs.
 pub const VALUE_MAX: usize = 64 * 1024;
-/// The most operations, and the most compares, of one transaction.
+/// Maximum operations, and maximum compares, in one transaction.
 pub const OPS_MAX: usize = 100;
-/// The most bytes of keys and values that one transaction writes: what every backend takes as it is shipped.
+/// Maximum bytes of keys and values in one transaction. Every backend accepts this much with its default settings.
 pub const TXN_MAX: usize = 1024 * 1024;
 
-/// A lease, never given twice by one store. The numbers of a remote store are in no order.
+/// A lease id, never reused by a store. A remote store's ids are unordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub u64);
 
@@ -30,20 +30,18 @@ pub enum Urgency {
     Safety,
 }
 
-/// What must hold of a key.
+/// A condition on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compare {
-    /// The key.
     pub key: String,
-    /// What must hold.
     pub condition: Condition,
 }
 /// Conditions on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
-    /// There is none.
+    /// The key does not exist.
     Absent,
-    /// There is one.
+    /// The key exists.
     Present,
     /// It was last written by this revision.
     Modified(u64),
@@ -64,18 +62,15 @@ impl Condition {
 /// One write of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// Writes the key. A lease it hung on before and that is not named again lets go of it.
+    /// Writes the key, detaching it from any previous lease that is not named again.
     Put {
-        /// The key.
         key: String,
-        /// Its value.
         value: Vec<u8>,
-        /// Vanishes with this lease.
+        /// The key is deleted when this lease ends.
         lease: Option<LeaseId>,
     },
-    /// Takes the key away; nothing happens where there is none.
+    /// Deletes the key, if it exists.
     Delete {
-        /// The key.
         key: String,
     },
 }
@@ -85,7 +80,7 @@ impl Op {
     pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
         Self::Put { key: key.into(), value: value.into(), lease: None }
     }
-    /// Takes `key` away.
+    /// Deletes `key`.
     #[must_use]
     pub fn delete(key: impl Into<String>) -> Self {
         Self::Delete { key: key.into() }
@@ -119,7 +114,7 @@ impl Txn {
     pub fn of(ops: Vec<Op>) -> Self {
         Self { compares: Vec::new(), ops, urgency: Urgency::Ordinary }
     }
-    /// Asks for one more condition.
+    /// Adds a condition.
     #[must_use]
     pub fn when(mut self, key: impl Into<String>, condition: Condition) -> Self {
         self.compares.push(Compare { key: key.into(), condition });
@@ -131,10 +126,10 @@ impl Txn {
         self.urgency = Urgency::Safety;
         self
     }
-    /// Every backend asks this before anything else.
+    /// Validates the transaction. Every backend calls this first.
     ///
     /// # Errors
-    /// [`StoreError::Invalid`] when a limit is broken or a key stands twice.
+    /// [`StoreError::Invalid`] when a limit is exceeded or a key appears twice.
     pub fn check(&self) -> Result<(), StoreError> {
         if self.ops.len() > OPS_MAX || self.compares.len() > OPS_MAX {
             return Err(StoreError::invalid(format!("a transaction of more than {OPS_MAX} operations")));
@@ -165,17 +160,17 @@ fn check_key(key: &str) -> Result<(), StoreError> {
     }
     Ok(())
 }
-/// Every backend asks this before it reads several keys.
+/// Validates a multi-key read. Every backend calls this first.
 ///
 /// # Errors
-/// [`StoreError::Invalid`] when they are more than [`OPS_MAX`].
+/// [`StoreError::Invalid`] when there are more than [`OPS_MAX`] keys.
 pub fn check_keys(keys: &[&str]) -> Result<(), StoreError> {
     if keys.len() > OPS_MAX {
-        return Err(StoreError::invalid(format!("a question for {} keys: {OPS_MAX} at most", keys.len())));
+        return Err(StoreError::invalid(format!("a read of {} keys: {OPS_MAX} at most", keys.len())));
     }
     Ok(())
 }
-/// Every backend asks this before it keeps a blob.
+/// Validates a blob. Every backend calls this before storing one.
 ///
 /// # Errors
 /// [`StoreError::Invalid`] when it is larger than [`BLOB_MAX`].
@@ -186,31 +181,31 @@ pub fn check_blob(bytes: &[u8]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// What became of a transaction.
+/// The result of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TxnOutcome {
-    /// Where something was written: the revision that wrote it. Else the store's revision now.
+    /// The revision of the write, or the store's current revision if nothing was written.
     pub revision: u64,
     /// Whether the compares held.
     pub succeeded: bool,
 }
 
-/// How well the store is.
+/// Store health and usage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreHealth {
-    /// In a word.
+    /// Overall state.
     pub mode: HealthMode,
-    /// Bytes of the database file; of a remote store, at the member that answers.
+    /// Size of the database file in bytes. For a remote store, at the member that answers.
     pub file_bytes: u64,
-    /// What it may grow to; 0: as far as its disk goes, or nobody knows.
+    /// The size limit. 0 if it is unknown or only the disk limits it.
     pub quota_bytes: u64,
-    /// Bytes that the reserve holds now; of a remote store, what is left of the part of its quota that is for safety moves.
+    /// Current size of the reserve. For a remote store, the remaining quota set aside for safety moves.
     pub reserve_bytes: u64,
     /// Bytes that the reserve should hold.
     pub reserve_wanted: u64,
-    /// Running leases; of a remote store, those that were granted here.
+    /// Active leases. For a remote store, those granted by this process.
     pub leases: u64,
-    /// Open watches; of a remote store, those of this process.
+    /// Open watches. For a remote store, those of this process.
     pub watches: u64,
     /// The last failure, if any.
     pub last_error: Option<String>,
@@ -220,7 +215,7 @@ pub struct StoreHealth {
 pub enum HealthMode {
     /// Everything works.
     Good,
-    /// The disk is full: reads, and safety writes while there is a reserve.
+    /// The disk is full. Reads work, and so do safety writes while the reserve lasts.
     Full,
     /// Nothing works until the disk, or the remote store, answers again.
     Down,
@@ -235,10 +230,11 @@ impl fmt::Display for HealthMode {
     }
 }
 
-/// A store. All calls block, each for a bounded time; see [`off_runtime`]. What a call acknowledged survives a crash.
+/// A key-value store. Every call blocks for a bounded time (see [`off_runtime`]), and acknowledged writes survive a
+/// crash.
 ///
-/// A write that was answered by [`Changed::Perhaps`] is settled by the next read here: what that read does not show of it
-/// never comes to be.
+/// After a write fails with [`Changed::Perhaps`], the next read on this handle settles it: if that read does not show
+/// the write, it never takes effect.
 pub trait Store: fmt::Debug + Send + Sync {
     /// The global revision. It rises with every change of a key, by more than one where others share the store, and
     /// never falls.
@@ -246,17 +242,17 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// # Errors
     /// When the store is not available.
     fn revision(&self) -> Result<u64, StoreError>;
-    /// What stands behind `key`.
+    /// Reads `key`.
     ///
     /// # Errors
     /// When the store is not available or damaged.
     fn get(&self, key: &str) -> Result<Option<Row>, StoreError>;
-    /// What stands behind each of `keys`, in their order and all at one revision; [`OPS_MAX`] of them at most.
+    /// Reads up to [`OPS_MAX`] keys at one revision, in the given order.
     ///
     /// # Errors
-    /// When they are more, or the store is not available or damaged.
+    /// When there are too many keys, or the store is not available or damaged.
     fn get_all(&self, keys: &[&str]) -> Result<Vec<Option<Row>>, StoreError>;
-    /// The keys that begin with `prefix`, in order, and the revision at which they stood so.
+    /// Returns the keys that begin with `prefix`, in order, and the revision of the read.
     ///
     /// # Errors
     /// When the store is not available or damaged.
@@ -271,13 +267,13 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// # Errors
     /// [`StoreError::Compacted`] when history no longer reaches back to `from`.
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError>;
-    /// A new lease that ends `ttl` after its last sign of life, or somewhat later, never earlier. Whoever acts under it
-    /// counts for himself: see [`crate::Held`].
+    /// Grants a lease that ends no earlier than `ttl` after its last keep-alive. The holder must track expiry itself:
+    /// see [`crate::Held`].
     ///
     /// # Errors
     /// When the disk is full or the store is not available.
     fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError>;
-    /// A sign of life; returns the time to live, counted anew from some moment between question and answer.
+    /// Renews a lease. Returns its TTL, counted from some moment between request and response.
     ///
     /// # Errors
     /// [`StoreError::NoLease`] when it has ended.
@@ -299,29 +295,29 @@ pub trait Store: fmt::Debug + Send + Sync {
     fn put_blobs(&self, blobs: &[(BlobHash, Vec<u8>)], urgency: Urgency) -> Result<(), StoreError> {
         blobs.iter().try_for_each(|(_, bytes)| self.put_blob(bytes, urgency).map(|_| ()))
     }
-    /// The bytes so named.
+    /// Reads the blob with this hash.
     ///
     /// # Errors
     /// When the store is not available, or the bytes no longer have that hash.
     fn get_blob(&self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError>;
-    /// The bytes of several names, in their order, which a remote store reads at once.
+    /// Reads several blobs in the given order. A remote store fetches them together.
     ///
     /// # Errors
     /// As [`Self::get_blob`].
     fn get_blobs(&self, hashes: &[BlobHash]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         hashes.iter().map(|hash| self.get_blob(*hash)).collect()
     }
-    /// Takes blobs away that nothing names any more; returns how many there were.
+    /// Deletes unreferenced blobs and returns how many existed.
     ///
     /// # Errors
     /// When the store is not available.
     fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError>;
-    /// Everything as it stands now, for as long as the snapshot is held; what is written later is not in it.
+    /// Returns a point-in-time view of the whole store, valid while it is held.
     ///
     /// # Errors
     /// When the store is not available.
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError>;
-    /// How well it is. Always answers, without touching the disk.
+    /// Returns the store's health without touching the disk. Never fails.
     fn health(&self) -> StoreHealth;
     /// Whether other processes may have it open too.
     fn is_shared(&self) -> bool {
@@ -329,11 +325,11 @@ pub trait Store: fmt::Debug + Send + Sync {
     }
 }
 
-/// What a store held at one revision, read in pages while others write on. Every call blocks.
+/// The store's contents at one revision, read in pages while writes continue. Every call blocks.
 pub trait Snapshot: Send {
-    /// The revision.
+    /// The snapshot's revision.
     fn revision(&self) -> u64;
-    /// The keys after `after` in order, `limit` at most; the first ones after the empty key, which nothing has.
+    /// Returns up to `limit` keys after `after`, in order. Pass the empty key to start.
     ///
     /// # Errors
     /// When the store is not available or damaged; [`StoreError::Compacted`] when that revision is gone.

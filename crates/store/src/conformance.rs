@@ -1,4 +1,4 @@
-//! What every backend must do, as one list of checks. A check panics with what went wrong.
+//! The conformance checks that every backend must pass. A check panics on failure.
 
 use crate::api::{Condition, LeaseId, OPS_MAX, Op, Store, TXN_MAX, Txn, Urgency, VALUE_MAX};
 use crate::error::StoreError;
@@ -10,15 +10,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_domain::{Millis, Mono};
 
-/// A clock that stands until a check moves it.
+/// A clock that advances only when a check moves it.
 #[derive(Debug, Clone, Default)]
 pub struct Hand(Arc<AtomicU64>);
 impl Hand {
-    /// Moves it on.
+    /// Advances the clock.
     pub fn pass(&self, time: Millis) {
         self.0.fetch_add(time.0 * 1_000_000, Ordering::SeqCst);
     }
-    /// The clock to hand in.
+    /// Returns the clock to inject.
     #[must_use]
     pub fn clock(&self) -> Clock {
         let time = Arc::clone(&self.0);
@@ -26,13 +26,13 @@ impl Hand {
     }
 }
 
-/// What stands around a store that is checked.
+/// Backend-specific controls for the checks.
 pub trait Around {
-    /// Lets time pass for the leases: a clock by hand is moved, a real one is waited for.
+    /// Advances time for leases, by moving a manual clock or sleeping.
     fn pass(&self, time: Millis);
-    /// How long what follows a change may take to be seen. Zero: it is there before the answer.
+    /// How long the effects of a change may take to become visible. Zero means before the call returns.
     fn patience(&self) -> Duration;
-    /// Makes a store that keeps history until it is told forget all but the newest 32 revisions.
+    /// Compacts to the newest 32 revisions, for stores that do not compact by themselves.
     fn forget(&self);
 }
 impl Around for Hand {
@@ -48,23 +48,23 @@ impl Around for Hand {
 /// One check.
 pub type Check = fn(&dyn Store, &dyn Around);
 
-/// All checks by name. Each wants a store without keys that nobody else writes to, and that keeps at least 16 and at most
-/// 64 revisions, by itself or by [`Around::forget`].
+/// All checks by name. Each needs an empty store with no other writers that keeps 16 to 64 revisions, by itself or
+/// through [`Around::forget`].
 pub const CHECKS: &[(&str, Check)] = &[
     ("revisions rise only with changes", revisions),
     ("compares decide over the whole transaction", compares),
-    ("of many who race one wins", races),
+    ("exactly one racing writer wins", races),
     ("ranges are ordered prefixes", ranges),
     ("several keys are read at one revision", several),
     ("limits are refused and change nothing", limits),
     ("watches see every change once, in order", watches),
-    ("a watch goes on from where another ended", resumed),
-    ("history that is gone is said to be gone", compaction),
-    ("a slow reader is told so", lagging),
+    ("a watch resumes where another ended", resumed),
+    ("compacted history is reported", compaction),
+    ("a slow reader is notified", lagging),
     ("keys vanish with their lease", leases),
-    ("a lease lives by signs of life and is given once", lease_life),
+    ("a lease lives by keep-alives and its id is never reused", lease_life),
     ("blobs are found by content", blobs),
-    ("a snapshot stands still", snapshots),
+    ("a snapshot ignores later writes", snapshots),
 ];
 
 #[track_caller]
@@ -82,7 +82,7 @@ fn put(store: &dyn Store, key: &str, value: &str) -> u64 {
     good(store.txn(Txn::of(vec![Op::put(key, value)]))).revision
 }
 
-/// Asks until `condition` holds, within the patience that this store is given.
+/// Polls until `condition` holds, within the backend's timeout.
 #[track_caller]
 fn soon(around: &dyn Around, what: &str, mut condition: impl FnMut() -> bool) {
     let end = Instant::now() + around.patience();
@@ -91,15 +91,15 @@ fn soon(around: &dyn Around, what: &str, mut condition: impl FnMut() -> bool) {
         std::thread::yield_now();
     }
 }
-/// What the watch says next.
+/// Waits for the watch's next batch.
 #[track_caller]
 fn next(watch: &mut Watch, around: &dyn Around) -> Result<Batch, WatchEnd> {
     let mut said = Ok(None);
-    soon(around, "the watch says something", || {
+    soon(around, "the watch yields a result", || {
         said = watch.try_next();
         said != Ok(None)
     });
-    said.map(|batch| batch.unwrap_or_else(|| fail(&"nothing was said")))
+    said.map(|batch| batch.unwrap_or_else(|| fail(&"the watch yielded nothing")))
 }
 /// Keys of a batch, each with the revision that wrote it.
 type Seen = Vec<(String, Option<u64>)>;
@@ -127,7 +127,7 @@ fn revisions(store: &dyn Store, _: &dyn Around) {
     assert_eq!(good(store.get("a")), None);
     let fourth = put(store, "a", "4");
     let again = good(store.get("a")).map(|r| (r.created, r.version));
-    assert_eq!(again, Some((fourth, 1)), "a key made again begins anew");
+    assert_eq!(again, Some((fourth, 1)), "a recreated key restarts at version 1");
 }
 
 fn compares(store: &dyn Store, _: &dyn Around) {
@@ -205,7 +205,7 @@ fn several(store: &dyn Store, _: &dyn Around) {
     let many = vec!["a"; OPS_MAX + 1];
     assert!(matches!(store.get_all(&many), Err(StoreError::Invalid { .. })));
     assert_eq!(good(store.get_all(&many[1..])).len(), OPS_MAX);
-    // One writes both at once; whoever reads both never sees the one without the other.
+    // Both keys are written atomically, so a reader never sees them differ.
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for n in 0..ROUNDS {
@@ -311,7 +311,7 @@ fn lagging(store: &dyn Store, around: &dyn Around) {
             Ok(batch) => {
                 assert_eq!(batch.revision, written[reads], "no gap before the end");
                 reads += 1;
-                // What comes over a network may come late enough to be read in time.
+                // Over a network, events may arrive slowly enough that the reader never lags.
                 if reads == written.len() && !around.patience().is_zero() {
                     return;
                 }
@@ -380,7 +380,7 @@ fn blobs(store: &dyn Store, around: &dyn Around) {
     let found = [Some(more[2].1.clone()), None, Some(more[0].1.clone()), Some(more[2].1.clone())];
     assert!(good(store.get_blobs(&names)) == found, "each under its own name");
     good(store.remove_blobs(&[more[2].0]));
-    assert_eq!(good(store.get_blobs(&[more[2].0])), [None], "what was removed is gone for whoever has read it, too");
+    assert_eq!(good(store.get_blobs(&[more[2].0])), [None], "a removed blob is gone even after it was read");
     assert_eq!(good(store.range("")).1, vec![], "blobs are no keys");
     let key = put(store, "a", "");
     assert_eq!(seen(&mut watch, around).0, key);

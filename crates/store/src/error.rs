@@ -1,4 +1,4 @@
-//! Why the store could not do something; every variant says whether state changed and whether to try again.
+//! Store errors. Every variant documents whether state changed and whether to retry.
 
 /// Whether an operation that failed may have taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,78 +18,78 @@ pub enum Reason {
     Closed,
     /// No member of the cluster takes a connection.
     Unreachable,
-    /// Members answer, and have no leader: they choose one, or too few of them see each other.
+    /// Members respond but have no leader: an election is running, or too few can reach each other.
     NoLeader,
-    /// Most members cannot be reached, so that the others cannot decide.
+    /// A majority of members is unreachable, so there is no quorum.
     NoQuorum,
     /// No answer in time.
     TimedOut,
-    /// User, password, right or certificate were refused. Only a person can mend it.
+    /// The user, password, permission or certificate was rejected. An operator must fix it.
     Denied,
 }
 
 /// Why the store refused or failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// It cannot be reached now. Go on with what is known and try again later.
+    /// The store is unreachable. Continue with cached state and retry later.
     #[error("the store is not available: {why}")]
     Unavailable {
-        /// In a word.
+        /// The category of failure.
         reason: Reason,
-        /// What happened.
+        /// The error message.
         why: String,
         /// Whether the operation may have taken effect.
         changed: Changed,
     },
-    /// The disk is full. Nothing was changed. Reads go on; writes marked [`crate::Urgency::Safety`] go on while the
-    /// reserve lasts. Try again once space was made: the store notices by itself.
+    /// The disk is full. Nothing was changed. Reads continue, and so do [`crate::Urgency::Safety`] writes while the
+    /// reserve lasts. Retry after freeing space, which the store detects by itself.
     #[error("the disk under the store is full: {works}")]
     Full {
-        /// What still works.
+        /// Describes what still works.
         works: &'static str,
     },
-    /// What is on disk is not whole. Nothing was changed; trying again does not help.
+    /// The data on disk is damaged. Nothing was changed; trying again does not help.
     #[error("{file} is damaged ({what}); {mend}")]
     Corrupt {
-        /// Which file.
+        /// Path of the file.
         file: String,
-        /// What is wrong.
+        /// Description of the damage.
         what: String,
-        /// What to do.
+        /// How to recover.
         mend: &'static str,
     },
     /// Another process has the store open. Nothing was changed; try again when that process has ended.
     #[error("{file} is in use by {by}: two servers must not share one store")]
     Locked {
-        /// Which file.
+        /// Path of the lock file.
         file: String,
-        /// Who holds it.
+        /// The process that holds it.
         by: String,
     },
     /// Written by a newer Tidegate. Nothing was changed; trying again does not help.
     #[error("{file} has store format {found}, this build knows {known}: use the newer build")]
     Newer {
-        /// Which file.
+        /// Path of the file.
         file: String,
         /// Format found.
         found: u64,
         /// Format known.
         known: u64,
     },
-    /// An old copy stands where a newer store was. Nothing was changed; trying again does not help.
+    /// The store was replaced by an older copy. Nothing was changed; trying again does not help.
     #[error(
         "{file} is an old copy: it ends at revision {found}, and revision {known} stood here before. Put it elsewhere and \
          restore it into a new store with `xds-server --restore`, so that edges take what comes of it"
     )]
     Older {
-        /// Which file.
+        /// Path of the file.
         file: String,
-        /// Where it ends.
+        /// The copy's last revision.
         found: u64,
-        /// How far the store had come.
+        /// The latest revision recorded before.
         known: u64,
     },
-    /// The history asked for is gone. Nothing was changed; read the range and watch from its revision on.
+    /// The requested history was compacted. Nothing was changed; read the range and watch from its revision on.
     #[error("history before revision {oldest} is gone")]
     Compacted {
         /// The oldest revision that can still be watched from.
@@ -98,13 +98,13 @@ pub enum StoreError {
     /// The lease does not exist (any more). Nothing was changed; a new lease is needed.
     #[error("lease {lease} does not exist or has ended")]
     NoLease {
-        /// Which.
+        /// Lease id.
         lease: u64,
     },
     /// The request itself breaks a limit. Nothing was changed; trying again does not help.
     #[error("the store does not take {what}")]
     Invalid {
-        /// What is wrong with it.
+        /// Description of the violation.
         what: String,
     },
 }
@@ -125,7 +125,7 @@ impl StoreError {
             | Self::Invalid { .. } => Changed::No,
         }
     }
-    /// Whether the same operation can succeed later without a person or a change of the request.
+    /// Whether the same operation can succeed later without operator action.
     #[must_use]
     pub fn retry(&self) -> bool {
         match self {
@@ -139,7 +139,7 @@ impl StoreError {
             | Self::Invalid { .. } => false,
         }
     }
-    /// As a backend says it.
+    /// Builds an [`Self::Unavailable`] error.
     pub fn unavailable(reason: Reason, why: impl Into<String>, changed: Changed) -> Self {
         Self::Unavailable { reason, why: why.into(), changed }
     }

@@ -1,7 +1,7 @@
-//! Keeps a lease alive beside whatever its holder does, and says from when on it must be taken as lost.
+//! Keeps a lease alive in the background and tracks when it must be considered lost.
 //!
-//! The store counts a lease from the moment at which it *hears* a sign of life. Its holder cannot know that moment, so it
-//! counts from the sending of the last sign that was answered: that is earlier, whatever the network did.
+//! The store counts the TTL from when it receives a keep-alive. The holder cannot know that moment, so it counts from
+//! when it sent the last answered keep-alive, which is always earlier.
 
 use crate::Clock;
 use crate::api::{LeaseId, Store};
@@ -13,15 +13,15 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tidegate_domain::{Millis, Mono};
 
-/// Signs of life that fit into one time to live: two may be lost.
+/// Keep-alives per TTL, so that two may be lost.
 const SIGNS: u64 = 3;
-/// A sign without an answer is repeated after this part of the time to live.
+/// An unanswered keep-alive is retried after the TTL divided by this.
 const AGAIN: u64 = 12;
-/// The clock is handed in and may be moved by hand: it is asked at least so often.
+/// Maximum sleep between clock reads, because an injected clock may be advanced manually.
 const TICK: Duration = Duration::from_millis(100);
 
-/// When the next sign of life is due, and until when the lease is surely held. A machine without clock and store: the
-/// thread of [`Held`] drives it, or a simulation.
+/// Tracks when the next keep-alive is due and until when the lease is certainly held. A state machine without I/O, run
+/// by the thread of [`Held`] or by a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Renewal {
     lease: LeaseId,
@@ -30,17 +30,17 @@ pub struct Renewal {
     next: Mono,
 }
 impl Renewal {
-    /// Of a lease that was asked for at `sent` and granted.
+    /// Starts tracking a granted lease that was requested at `sent`.
     #[must_use]
     pub fn new(lease: LeaseId, ttl: Millis, sent: Mono) -> Self {
         Self { lease, ttl, until: sent + ttl, next: sent + Millis(ttl.0 / SIGNS) }
     }
-    /// Which lease.
+    /// The lease id.
     #[must_use]
     pub fn lease(&self) -> LeaseId {
         self.lease
     }
-    /// From this moment on it must be taken as lost.
+    /// The time from which the lease must be considered lost.
     #[must_use]
     pub fn until(&self) -> Mono {
         self.until
@@ -50,8 +50,8 @@ impl Renewal {
     pub fn next_deadline(&self, now: Mono) -> Option<Mono> {
         (now < self.until).then_some(self.next)
     }
-    /// Takes the answer, which came at `now`, to the sign of life that was sent at `sent`. What is over stays over: the
-    /// holder has stopped by then, and another may have begun.
+    /// Handles the response at `now` to the keep-alive sent at `sent`. An expired lease is never revived, because its
+    /// holder has stopped and another may have started.
     pub fn answered(&mut self, sent: Mono, now: Mono, answer: &Result<Millis, StoreError>) {
         if now >= self.until {
             return;
@@ -74,7 +74,7 @@ struct Shared {
     wake: Condvar,
 }
 impl Shared {
-    /// Waits; whether it was told to stop.
+    /// Waits, and returns whether a stop was requested.
     fn wait(&self, time: Duration) -> bool {
         let stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = self.wake.wait_timeout_while(stopped, time, |stopped| !*stopped);
@@ -86,12 +86,12 @@ impl Shared {
     }
 }
 
-/// A lease that is kept alive on a thread of its own: a holder that is busy keeps it, a process that is stopped loses it.
+/// A lease kept alive by a dedicated thread. A busy holder keeps it, and a stopped process loses it.
 ///
-/// Dropping it ends the signs of life, and the lease ends by itself; [`Held::release`] ends it at once. Both wait for the
-/// answer to a sign that is under way.
+/// Dropping it stops the keep-alives and lets the lease expire. [`Held::release`] ends it immediately. Both wait for a
+/// keep-alive in flight.
 ///
-/// A lease alone guards nothing that must not happen twice: put a key on it, and compare that key in every write.
+/// A lease alone does not guarantee exclusion: attach a key to it, and compare that key in every write.
 pub struct Held {
     lease: LeaseId,
     store: Arc<dyn Store>,
@@ -106,10 +106,11 @@ impl fmt::Debug for Held {
 }
 
 impl Held {
-    /// Asks for a lease and keeps it alive. `clock` must go on while the machine sleeps (`CLOCK_BOOTTIME`): the store's does.
+    /// Grants a lease and keeps it alive. `clock` must keep running while the host is suspended (`CLOCK_BOOTTIME`), as
+    /// the store's does.
     ///
     /// # Errors
-    /// Those of [`Store::grant`]. A lease that was granted without an answer ends by itself.
+    /// Those of [`Store::grant`]. A lease that was granted without a response expires by itself.
     pub fn take(store: Arc<dyn Store>, ttl: Millis, clock: Clock) -> Result<Self, StoreError> {
         let sent = clock();
         let lease = store.grant(ttl)?;
@@ -137,26 +138,26 @@ impl Held {
             .map_err(|e| StoreError::unavailable(crate::Reason::Closed, e.to_string(), crate::Changed::Perhaps))?;
         Ok(Self { lease, store, clock, shared, thread: Some(thread) })
     }
-    /// Which lease: what hangs on it vanishes with it.
+    /// The lease id. Keys attached to it are deleted when it ends.
     #[must_use]
     pub fn id(&self) -> LeaseId {
         self.lease
     }
-    /// From this moment of the clock on the lease must be taken as lost: the store may let another in soon after. Stop
-    /// earlier by as long as stopping takes. It moves on with every sign of life that was answered.
+    /// The time from which the lease must be considered lost, because the store may admit another holder soon after.
+    /// Allow for the time that stopping takes. Advances with every answered keep-alive.
     #[must_use]
     pub fn until(&self) -> Mono {
         Mono(self.shared.until.load(Ordering::Acquire))
     }
-    /// Whether it is surely held now. Once it was not, take a new one: nothing revives this one.
+    /// Whether the lease is certainly held now. Once false, it stays false: take a new lease.
     #[must_use]
     pub fn lives(&self) -> bool {
         (self.clock)() < self.until()
     }
-    /// Ends it at once, so that nobody has to wait for it. What hung on it is gone at the revision that is returned.
+    /// Revokes the lease so that nobody waits for its expiry. Its keys are gone at the returned revision.
     ///
     /// # Errors
-    /// Those of [`Store::revoke`]: then it ends by itself.
+    /// Those of [`Store::revoke`]. The lease then expires by itself.
     pub fn release(mut self) -> Result<u64, StoreError> {
         self.end();
         self.store.revoke(self.lease)
@@ -193,7 +194,7 @@ mod tests {
         renewal.answered(at(1_000), at(2_500), &Ok(TTL));
         assert_eq!((renewal.until(), renewal.next_deadline(at(2_500))), (at(4_000), Some(at(2_000))));
         renewal.answered(at(2_500), at(2_600), &Ok(Millis(60_000)));
-        assert_eq!(renewal.until(), at(5_500), "a store that gives longer is not believed");
+        assert_eq!(renewal.until(), at(5_500), "a longer TTL from the store is ignored");
         let lost = StoreError::unavailable(Reason::TimedOut, "late", Changed::Perhaps);
         renewal.answered(at(3_500), at(4_000), &Err(lost));
         assert_eq!((renewal.until(), renewal.next_deadline(at(4_000))), (at(5_500), Some(at(4_250))));
@@ -208,7 +209,7 @@ mod tests {
         assert_eq!(gone.next_deadline(at(1_010)), None);
     }
 
-    /// Waits for the thread, which looks at the clock by itself.
+    /// Waits for the keep-alive thread, which polls the clock.
     fn until(what: &str, mut condition: impl FnMut() -> bool) {
         let end = std::time::Instant::now() + Duration::from_secs(10);
         while !condition() {
@@ -228,7 +229,7 @@ mod tests {
         for _ in 0..12 {
             let before = held.until();
             hand.pass(Millis(1_000));
-            until("a sign of life", || held.until() > before);
+            until("a keep-alive", || held.until() > before);
         }
         assert!(held.lives() && store.get("me").unwrap().is_some());
         held.release().unwrap();

@@ -1,9 +1,8 @@
-//! The store in etcd's shape: small keys under one global revision, transactions, watches, leases, and blobs by
-//! content. `embedded` serves one machine; other backends implement the same [`Store`] and pass [`conformance`].
+//! An etcd-like store: small keys under one global revision, transactions, watches, leases, and content-addressed
+//! blobs. `embedded` serves a single host. Other backends implement the same [`Store`] and pass [`conformance`].
 //!
-//! Owns durability and what a full or damaged disk means. Refuses to decide, to read a clock, and to guess: a file
-//! that is not whole is an error with a mend, never an empty store. Every call blocks until the disk has answered:
-//! from async code go through [`off_runtime`].
+//! A damaged file is an error with a hint, never an empty store. Time comes from an injected clock. Every call blocks
+//! on the disk, so async code must use [`off_runtime`].
 
 mod api;
 #[doc(hidden)]
@@ -29,5 +28,5 @@ pub use watch::{Feed, Watch, WatchEnd};
 use std::sync::Arc;
 use tidegate_domain::Mono;
 
-/// The clock by which leases end: handed in by the program, or by a test.
+/// The clock for lease expiry, injected by the program or a test.
 pub type Clock = Arc<dyn Fn() -> Mono + Send + Sync>;

@@ -1,5 +1,5 @@
-//! The model: the same promises in plain maps, without a disk. For tests and simulation, and what `embedded` is
-//! compared with. Written apart from it on purpose.
+//! An in-memory store for tests and simulation. It is the reference model for `embedded`, and deliberately an
+//! independent implementation.
 
 use crate::Clock;
 use crate::api::{
@@ -187,7 +187,7 @@ impl Store for Memory {
     }
 }
 
-/// A copy.
+/// A snapshot, as a full copy.
 struct Still {
     revision: u64,
     keys: BTreeMap<String, Row>,

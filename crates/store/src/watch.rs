@@ -1,11 +1,11 @@
-//! Watches: bounded queues of batches. A reader that is too slow is told so and starts over; it never holds the store.
+//! Watches as bounded queues of batches. A slow reader gets an error and must start over, so it never blocks the store.
 
 use crate::record::Batch;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::{TryRecvError, TrySendError};
 
-/// Batches that may wait for a reader beyond the history it asked for.
+/// Queue capacity beyond the requested history.
 const QUEUE: usize = 1024;
 
 /// Why a watch ended.
@@ -14,7 +14,7 @@ pub enum WatchEnd {
     /// The reader was too slow. Read the range and watch from its revision on.
     #[error("the reader of the watch was too slow")]
     Lagged,
-    /// The store forgot changes before it could tell them. Read the range and watch from its revision on.
+    /// The store compacted changes before delivering them. Read the range and watch from its revision on.
     #[error("history before revision {oldest} is gone")]
     Compacted {
         /// The oldest revision that can still be watched from.
@@ -65,21 +65,21 @@ impl Watch {
     }
 }
 
-/// The sending end of a watch: what a backend fills.
+/// The sending end of a watch, filled by a backend.
 #[derive(Debug)]
 pub struct Feed {
     queue: mpsc::Sender<Batch>,
     end: Arc<OnceLock<WatchEnd>>,
 }
 impl Feed {
-    /// A watch and its feed. `history` batches may wait beside those that every watch may leave waiting.
+    /// Creates a watch and its sender, with room for `history` extra batches.
     #[must_use]
     pub fn new(history: usize) -> (Self, Watch) {
         let (send, queue) = mpsc::channel(QUEUE + history);
         let end = Arc::new(OnceLock::new());
         (Self { queue: send, end: Arc::clone(&end) }, Watch { queue, end })
     }
-    /// Hands on a batch; false when the feed is to be dropped: the reader has gone, or was too slow and is told so.
+    /// Sends a batch. Returns false if the sender should be dropped, because the reader has gone or lagged.
     #[must_use]
     pub fn send(&self, batch: Batch) -> bool {
         match self.queue.try_send(batch) {
@@ -91,7 +91,7 @@ impl Feed {
             Err(TrySendError::Closed(_)) => false,
         }
     }
-    /// Ends the watch, once its reader has taken what waits.
+    /// Ends the watch after the reader has drained its queue.
     pub fn end(self, end: WatchEnd) {
         let _ = self.end.set(end);
     }
@@ -127,7 +127,7 @@ pub(crate) struct Hub {
     watchers: Vec<Watcher>,
 }
 impl Hub {
-    /// A new watch, already holding what `history` has of it.
+    /// Creates a watch, preloaded with the matching part of `history`.
     pub(crate) fn add(&mut self, prefix: &str, from: u64, history: &[Batch]) -> Watch {
         let (feed, watch) = Feed::new(history.len());
         let watcher = Watcher { prefix: prefix.to_owned(), from, feed };

@@ -1,12 +1,12 @@
-//! What an Envoy is started with: who it is, where its servers are, or which files stand in for them.
+//! Generates Envoy's bootstrap (node identity, and either ADS servers or resource files) and the files of last known
+//! good resources.
 //!
-//! Owns the bootstrap's text and the files of last good resources. Refuses to mix the two sources: Envoy does not let an
-//! update of ADS replace a static cluster or listener of the same name, so a bootstrap that had both would keep the old
-//! resources for good.
+//! The two sources are never mixed: an ADS update cannot replace a static cluster or listener of the same name, so a
+//! bootstrap with both would keep the old resources forever.
 //!
-//! A restarted Envoy without any server therefore waits and listens on nothing (a running one goes on with what it
-//! has). Where that is too little, start it with [`Source::Files`] instead: it serves the last good resources, follows
-//! the files when they are replaced by rename, and keeps every residency rule that was in them.
+//! An Envoy that restarts while no server is reachable therefore waits without listening (a running one keeps its
+//! configuration). If that is unacceptable, start it with [`Source::Files`]. It then serves the last known good
+//! resources, with their residency rules, and reloads the files when they are replaced by rename.
 
 use crate::GroupResources;
 use crate::listeners::HTTP_CONNECTION_MANAGER;
@@ -22,7 +22,7 @@ use prost::{Message, Name};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
-/// Name of the cluster that holds the ADS servers; no class can have it, for it has no `/`.
+/// Name of the cluster of ADS servers. It contains no `/`, so it cannot collide with a class's cluster.
 pub const ADS_CLUSTER: &str = "tidegate_ads";
 /// File of [`files`] with the clusters, assignments inside.
 pub const CLUSTERS_FILE: &str = "cds.pb";
@@ -30,10 +30,10 @@ pub const CLUSTERS_FILE: &str = "cds.pb";
 pub const LISTENERS_FILE: &str = "lds.pb";
 /// File of [`secrets`] that names the certificate.
 pub const CERTIFICATE_FILE: &str = "envoy-certificate.json";
-/// File of [`secrets`] that names the trusted authorities.
+/// File of [`secrets`] that names the trusted CAs.
 pub const AUTHORITIES_FILE: &str = "envoy-authorities.json";
 
-/// An address as an Envoy is to use it.
+/// A host and port in Envoy's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPort {
     /// IP address, or a name where the field allows one.
@@ -42,19 +42,19 @@ pub struct HostPort {
     pub port: u16,
 }
 
-/// Mutual TLS towards the servers, by files on the Envoy's machine; all paths are absolute. Envoy reads them again when
-/// one is moved into its directory.
+/// Mutual TLS to the servers, from files on Envoy's host. All paths are absolute. Envoy reloads the files when one is
+/// moved into its directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tls {
-    /// Certificates that the servers' must chain to.
+    /// CA bundle that server certificates must chain to.
     pub ca: String,
     /// The Envoy's certificate.
     pub certificate: String,
     /// Its key.
     pub key: String,
-    /// SPIFFE ids of servers: the text, and whether more may follow.
+    /// Accepted server SPIFFE ids, each with whether it is a prefix match.
     pub servers: Vec<(String, bool)>,
-    /// The directory for what [`secrets`] gives.
+    /// Directory for the files that [`secrets`] returns.
     pub directory: String,
 }
 
@@ -65,19 +65,19 @@ pub enum Source {
     Servers {
         /// Two are advised: when a connection fails, the next is tried within a second.
         servers: Vec<HostPort>,
-        /// Plain text where none.
+        /// `None` means plaintext.
         tls: Option<Tls>,
     },
-    /// A directory, absolute, with what [`files`] gave.
+    /// Absolute path of a directory with the output of [`files`].
     Files(String),
 }
 
-/// Who an Envoy is.
+/// Identity and resource source of one Envoy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Params {
     /// Unique among all subscribers.
     pub node_id: String,
-    /// For people and statistics.
+    /// `node.cluster`, used for display and statistics.
     pub node_cluster: String,
     /// Name of its client group.
     pub group: String,
@@ -108,14 +108,14 @@ pub fn envoy(params: &Params) -> Value {
                     "set_node_on_first_message_only": true,
                     "grpc_services": [{ "envoy_grpc": {
                         "cluster_name": ADS_CLUSTER,
-                        // Envoy's own 30 s at the most would outlast many an outage.
+                        // Envoy's default maximum backoff of 30 s is longer than many outages.
                         "retry_policy": { "retry_back_off": { "base_interval": "0.2s", "max_interval": "1s" } },
                     } }],
                 },
                 "cds_config": { "ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s" },
                 "lds_config": { "ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s" },
             });
-            // Load reports go where the resources come from: they tell the servers when a drained place is empty.
+            // Load reports go to the ADS servers, which use them to detect that a drained location is empty.
             all["cluster_manager"] = json!({
                 "load_stats_config": {
                     "api_type": "GRPC",
@@ -143,8 +143,8 @@ fn ads_cluster(servers: &[HostPort], tls: Option<&Tls>) -> Value {
         "type": if by_name { "STRICT_DNS" } else { "STATIC" },
         "connect_timeout": "1s",
         "lb_policy": "ROUND_ROBIN",
-        // A server that hangs still takes connections: tried in its turn, it would cost another keepalive each time. One
-        // failure sets it aside for a while; when all are set aside, all are tried.
+        // A hung server still accepts connections, so each round-robin attempt on it would cost another keepalive
+        // timeout. One failure ejects it temporarily; if all are ejected, all are tried.
         "outlier_detection": {
             "consecutive_5xx": 1,
             "interval": "1s",
@@ -159,7 +159,7 @@ fn ads_cluster(servers: &[HostPort], tls: Option<&Tls>) -> Value {
             "envoy.extensions.upstreams.http.v3.HttpProtocolOptions": {
                 "@type": "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions",
                 "explicit_http_config": {
-                    // A server whose machine is gone answers nothing: without this the stream would look alive.
+                    // A server whose host has died sends nothing, so without keepalives the stream would look alive.
                     "http2_protocol_options": { "connection_keepalive": { "interval": "2s", "timeout": "2s" } },
                 },
             },
@@ -181,7 +181,7 @@ fn ads_cluster(servers: &[HostPort], tls: Option<&Tls>) -> Value {
     cluster
 }
 
-/// Envoy follows only what it is told of by a discovery service, and a file can be one.
+/// Envoy reloads secrets only through SDS, so use file-based SDS.
 fn by_file(tls: &Tls, name: &str) -> Value {
     let path = format!("{}/{name}", tls.directory.trim_end_matches('/'));
     json!({
@@ -190,7 +190,7 @@ fn by_file(tls: &Tls, name: &str) -> Value {
     })
 }
 
-/// The files by which Envoy finds and follows its certificate and the trusted authorities: name and content.
+/// File-based SDS resources for Envoy's certificate and trusted CAs, as (name, content).
 #[must_use]
 pub fn secrets(tls: &Tls) -> [(&'static str, Value); 2] {
     let watched = |file: &str| json!({ "path": file.rsplit_once('/').map_or("/", |(directory, _)| directory) });

@@ -1,8 +1,8 @@
-//! One cluster per (service, class). Depends on the fleet alone: no plan changes a cluster, so none is ever warmed
-//! again by a reweight.
+//! One Envoy cluster per (service, class), with load balancing, timeout, circuit breaker and outlier detection
+//! settings. Clusters depend only on the fleet, so a weight change never makes one warm again.
 //!
-//! Owns Envoy's balancing, time-out, breaker and ejection settings. Refuses active health checks: the servers' verdicts
-//! move weights, and Envoy's own ejection covers the seconds before; a wrong check path would empty every cluster.
+//! There are no active health checks: the servers' verdicts move weights, outlier detection covers the seconds before
+//! that, and a wrong check path would empty every cluster.
 
 use crate::names;
 use crate::values::{ads, list, millis, text, tidegate, uint};
@@ -21,9 +21,9 @@ use std::collections::BTreeMap;
 use tidegate_domain::{ClassIx, Fleet, Permitted, RegionIx, ServiceIx};
 use tidegate_proto::metadata;
 
-/// The longest that a connection may take to open, in milliseconds.
+/// Upper bound on the connect timeout, in milliseconds.
 const CONNECT_MS_MAX: u64 = 500;
-/// The shortest: below, a far region's own round trip would look like an outage.
+/// Lower bound on the connect timeout. Below this, the round trip to a distant region would look like an outage.
 const CONNECT_MS_MIN: u64 = 100;
 
 /// All clusters, by class index.
@@ -60,7 +60,7 @@ fn class_metadata(fleet: &Fleet, class: ClassIx) -> Option<Metadata> {
     tidegate([(metadata::CLASS, name), (metadata::PERMITTED, permitted(fleet, class))])
 }
 
-/// The countries where `class` may be, as metadata.
+/// The countries permitted for `class`, as metadata.
 pub(crate) fn permitted(fleet: &Fleet, class: ClassIx) -> Value {
     match &fleet.classes[class.at()].permitted {
         Permitted::Anywhere => list([metadata::ANYWHERE.to_owned()]),
@@ -68,14 +68,15 @@ pub(crate) fn permitted(fleet: &Fleet, class: ClassIx) -> Value {
     }
 }
 
-/// The shortest time that a route of the service gives one try, within bounds: a connection has no use for more.
+/// Connect timeout: the shortest per-try timeout among the service's routes, clamped. A longer one would have no
+/// effect.
 fn connect_ms(fleet: &Fleet, service: ServiceIx) -> u64 {
     let tries = fleet.services[service.at()].routes.iter().map(|r| r.per_try_timeout.0).filter(|ms| *ms > 0);
     tries.min().unwrap_or(CONNECT_MS_MAX).clamp(CONNECT_MS_MIN, CONNECT_MS_MAX)
 }
 
-/// Locality weights decide; no panic (it would send traffic back to the dead); every update applies at once (the default
-/// merges those within a second, which delays the second of two verdicts).
+/// Locality-weighted balancing. Panic mode is off, since it would send traffic back to dead hosts. Updates apply at
+/// once: the default merges those within a second, delaying the second of two verdicts.
 fn balancing() -> CommonLbConfig {
     CommonLbConfig {
         healthy_panic_threshold: Some(Percent { value: 0.0 }),
@@ -85,11 +86,12 @@ fn balancing() -> CommonLbConfig {
     }
 }
 
-/// Limits from what the fleet says it can carry. They bound an edge that runs away; they never shed (the plan does).
+/// Circuit breaker limits derived from the fleet's declared capacity. They bound a runaway edge; load shedding is left
+/// to the plan.
 ///
-/// Concurrency is counted at two seconds per request (Little's law with a slow backend), and never below Envoy's own
-/// default of 1,024. Retries get half of what is in flight, at the least half a second of the class's demand: enough
-/// to send every try that a dead provider fails elsewhere, too little to double a load that fails everywhere.
+/// Concurrency assumes two seconds per request (Little's law with a slow backend), and is never below Envoy's default
+/// of 1,024. The retry budget is half of the requests in flight, and at least half a second of the class's demand. That
+/// is enough to retry everything a dead provider fails, but too little to double a load that fails everywhere.
 fn breakers(fleet: &Fleet, class: ClassIx, hosts: &Hosts) -> CircuitBreakers {
     let of = &fleet.classes[class.at()];
     let mut cluster_rps = 0_u64;
@@ -128,9 +130,9 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &Hosts) -> CircuitBreakers {
     CircuitBreakers { thresholds: vec![thresholds], per_host_thresholds: vec![per_host] }
 }
 
-/// Three failures in a row take a host out, whatever kind they are. With split errors a host that accepts and never
-/// answers would reset its own count by every successful connect. No success rates and no failure percentage: a gray
-/// place is the servers' to judge, and a ratio over few requests ejects the healthy when the edge itself stalls.
+/// Ejects a host after three consecutive failures of any kind. With split errors, a host that accepts connections but
+/// never responds would reset its count on every connect. Success rate and failure percentage are off: the servers
+/// detect gray failures, and a ratio over few requests ejects healthy hosts when the edge itself stalls.
 fn ejection() -> OutlierDetection {
     OutlierDetection {
         consecutive_5xx: uint(3),

@@ -1,7 +1,7 @@
 //! TCP routes to databases: a `tcp_proxy` listener and a cluster for each, with the members' addresses inline.
 //!
-//! Owns their names and Envoy's settings. Refuses a client group or a member outside the class's permitted set, whatever it is given.
-//! What Envoy does with open connections, and why the listener carries the switch: `docs/database-routes.md`.
+//! Client groups and members outside the class's permitted set are always excluded. See `docs/how-to/databases.md` for
+//! how Envoy treats open connections and why a switch is a listener update.
 
 use crate::clusters::permitted;
 use crate::values::{address, any, ip, millis, text, tidegate, uint};
@@ -23,28 +23,28 @@ use tidegate_domain::{ClassIx, Epoch, Fleet, GroupIx, Name, RegionIx, RegionName
 use tidegate_proto::metadata;
 use tidegate_xds::server::{Resource, ResourceError};
 
-/// The longest that a connection to a member may take to open, in milliseconds.
+/// Timeout for connecting to a member, in milliseconds.
 const CONNECT_MS: u64 = 1_000;
 /// Members that Envoy tries for one reader.
 const READER_ATTEMPTS: u32 = 3;
 /// Sessions of one route at one Envoy. Its default of 1,024 would be hit before a large `max_connections` is.
 const SESSIONS_MAX: u32 = 20_000;
 
-/// Whom a route serves.
+/// The kind of client a route serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Writers, under this epoch: their sessions end with it.
+    /// Writers in this epoch. Their sessions are closed when the epoch ends.
     Writer(Epoch),
     /// Clients that accept stale reads.
     Reader,
 }
 
-/// The door of a member that a route leads to.
+/// The address of a database member that a route forwards to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upstream {
     /// The member's name.
     pub member: Name,
-    /// Where it stands.
+    /// The member's region.
     pub region: RegionName,
     /// IP address, or a host name that the proxy resolves.
     pub host: String,
@@ -52,14 +52,14 @@ pub struct Upstream {
     pub port: u16,
 }
 
-/// One TCP listener of the proxies, and where it leads now.
+/// One TCP listener on the proxies, and its current upstreams.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseRoute {
     /// The database's name.
     pub database: Name,
-    /// The class whose permitted set holds, as `payroll/eu`.
+    /// The class whose permitted set applies, such as `payroll/eu`.
     pub class: String,
-    /// Whom it serves.
+    /// Writer or reader.
     pub role: Role,
     /// Where proxies listen.
     pub listen: SocketAddr,
@@ -80,13 +80,13 @@ impl DatabaseRoute {
         listener_name(&self.database, if self.role == Role::Reader { "reader" } else { "writer" })
     }
 
-    /// Why `fleet` cannot serve it as it is, and the fix.
+    /// Explains why `fleet` cannot serve this route, and how to fix it. `None` if it can.
     #[must_use]
     pub fn fault(&self, fleet: &Fleet) -> Option<String> {
         let outside = |class| {
             let inside = |to: &Upstream| fleet.region(&to.region).is_some_and(|region| fleet.permits(class, region));
             let Upstream { member, region, .. } = self.upstreams.iter().find(|to| !inside(to))?;
-            Some(format!("{member} stands in {region}, where {} is not permitted; switch over", self.class))
+            Some(format!("{member} is in {region}, where {} is not permitted; switch over", self.class))
         };
         self.class_in(fleet).map_or_else(Some, outside)
     }
@@ -102,12 +102,13 @@ impl DatabaseRoute {
         crate::names::class(fleet, &self.class).ok_or_else(unknown)
     }
 
-    /// What the proxies of `group` are told; none where they may not carry this data.
+    /// The cluster and listener for the proxies of `group`. `None` if they may not carry this data.
     pub(crate) fn translate(&self, fleet: &Fleet, group: GroupIx) -> Option<(Cluster, Listener)> {
         let class = self.class_in(fleet).ok().filter(|class| fleet.permits_group(*class, group))?;
         let placed = self.upstreams.iter().filter_map(|upstream| Some((upstream, fleet.region(&upstream.region)?)));
         let upstreams: Vec<_> = placed.filter(|(_, region)| fleet.permits(class, *region)).collect();
-        // A cluster per primary: the listener's update is then the whole switch, and no session begins between two updates.
+        // One cluster per primary makes the listener update the whole switch, so no session can start between two
+        // updates.
         let name = match (self.role, upstreams.first()) {
             (Role::Writer(_), Some((primary, _))) => format!("{}/{}", self.name(), primary.member),
             (Role::Writer(_), None) | (Role::Reader, _) => self.name(),
@@ -117,7 +118,8 @@ impl DatabaseRoute {
     }
 
     fn listener(&self, fleet: &Fleet, class: ClassIx, cluster: &str) -> Listener {
-        // Envoy ends open connections only when their filter chain changes: it holds what a session must not outlive.
+        // Envoy closes open connections only when their filter chain changes, so the chain includes the values that a
+        // session must not outlive.
         let (metadata, attempts) = match self.role {
             Role::Writer(epoch) => (tidegate([(metadata::EPOCH, text(epoch.to_string()))]), 1),
             Role::Reader => (tidegate([(metadata::PERMITTED, permitted(fleet, class))]), READER_ATTEMPTS),
@@ -180,7 +182,7 @@ fn cluster(fleet: &Fleet, class: ClassIx, name: String, upstreams: &[(&Upstream,
         metadata: tidegate([(metadata::PROTOCOL, text(metadata::TCP)), (metadata::PERMITTED, permitted(fleet, class))]),
         cluster_discovery_type: Some(ClusterDiscoveryType::Type(discovery as i32)),
         dns_lookup_family: DnsLookupFamily::V4Preferred as i32,
-        // Envoy takes no other cluster while one warms: traffic must not wait for a resolver.
+        // Envoy accepts no other cluster update while one is warming, and traffic must not wait for DNS.
         wait_for_warm_on_init: Some(BoolValue { value: false }),
         load_assignment: Some(ClusterLoadAssignment {
             cluster_name: name.clone(),
@@ -189,7 +191,8 @@ fn cluster(fleet: &Fleet, class: ClassIx, name: String, upstreams: &[(&Upstream,
         }),
         connect_timeout: millis(CONNECT_MS),
         circuit_breakers: Some(CircuitBreakers { thresholds: vec![limits], ..CircuitBreakers::default() }),
-        // One failed connection sets a standby aside, so that the next attempt goes elsewhere; when all are aside, all are tried.
+        // One failed connection ejects a standby, so the next attempt goes elsewhere. If all are ejected, all are
+        // tried.
         outlier_detection: (upstreams.len() > 1).then(|| OutlierDetection {
             consecutive_5xx: uint(1),
             interval: millis(1_000),

@@ -1,9 +1,8 @@
-//! Resources as bytes, kept from plan to plan: what a plan did not change is not encoded, nor hashed, again.
+//! Caches encoded resources between plans, so unchanged ones are not encoded or hashed again.
 //!
-//! Owns what was made last and what it was made from. Refuses to outlive its fleet: another revision starts anew. By what
-//! each type depends on: clusters and listeners are made once for a fleet, routes when a class's answer at the group
-//! changes, an assignment when its split, the endpoints taken out of its service, or their addresses change. Groups that
-//! are told the same share it.
+//! The cache is reset when the fleet revision changes. Clusters and listeners are built once per fleet; routes when a
+//! class's outcome for the group changes; an assignment when its split, its service's removed endpoints or their
+//! addresses change. Groups with identical resources share them.
 
 use crate::endpoints::{self, Places};
 use crate::{Answer, Resolved, TranslateError, clusters, listeners, names, routes, serving};
@@ -12,27 +11,27 @@ use std::sync::Arc;
 use tidegate_domain::{ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, GroupIx, Plan, Revision, ServiceIx};
 use tidegate_xds::server::{Resource, ResourceError};
 
-/// Everything that the edges of one client group are told, encoded.
+/// All encoded resources for the edges of one client group.
 #[derive(Debug, Clone)]
 pub struct EncodedGroup {
-    /// Whose.
+    /// The client group.
     pub group: GroupIx,
     /// Of all four types, in no order.
     pub resources: Vec<Arc<Resource>>,
 }
 
-/// Why nothing was encoded. The next call starts from what was kept before.
+/// Encoding error. The cache stays valid for the next call.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
     /// The plan or the fleet cannot be translated.
     #[error(transparent)]
     Translate(#[from] TranslateError),
-    /// A name cannot be one of a resource.
+    /// A resource name is invalid.
     #[error(transparent)]
     Resource(#[from] ResourceError),
 }
 
-/// Translates plans one after the other.
+/// Encodes successive plans, reusing unchanged resources.
 #[derive(Debug, Default)]
 pub struct Encoder {
     kept: Option<Kept>,
@@ -40,14 +39,14 @@ pub struct Encoder {
     pub(crate) discovered: Discovered,
 }
 
-/// What was made for one fleet.
+/// Cached resources for one fleet revision.
 #[derive(Debug)]
 struct Kept {
     fleet: Revision,
     /// By class index.
     clusters: Vec<Arc<Resource>>,
     listeners: Vec<Arc<Resource>>,
-    /// By group index: the classes' answers that they were made from.
+    /// By group index: the route configurations, and the class outcomes they were built from.
     routes: Vec<(Vec<Answer>, Vec<Arc<Resource>>)>,
     assignments: BTreeMap<(ClassIx, GroupIx), (ClassSplit, Arc<Resource>)>,
     out: BTreeSet<EndpointIx>,
@@ -72,13 +71,14 @@ impl Encoder {
             Some(kept) => kept,
             None => self.start(fleet)?,
         };
-        // What fails leaves a part made: that part is right, and the rest is found to be missing or old.
+        // A failure leaves the cache partly updated. That part is correct, and the next call finds the rest missing or
+        // stale.
         let made = self.follow(&mut kept, fleet, plan, resolved);
         self.kept = Some(kept);
         made
     }
 
-    /// Resources that the last call encoded: the others were kept, or shared between groups.
+    /// Number of resources that the last call encoded. The others were cached or shared between groups.
     #[must_use]
     pub fn encoded(&self) -> usize {
         self.encoded
@@ -155,7 +155,7 @@ impl Encoder {
         let places = Places::of(fleet, plan, resolved, &self.discovered, |service| services.contains(&service))?;
         let missing: Vec<_> = missing().map(|(key, split)| (*key, *split)).collect();
         for ((class, group), split) in missing {
-            // Nothing in an assignment says for whom it is.
+            // An assignment does not name its group, so groups can share it.
             let mut same = kept.assignments.range((class, GroupIx(0))..=(class, GroupIx(u16::MAX)));
             let shared =
                 same.find(|(_, (other, _))| tells_the_same(other, split)).map(|(_, (_, made))| Arc::clone(made));
@@ -173,7 +173,7 @@ impl Encoder {
 }
 
 impl Kept {
-    /// Forgets the assignments of the classes whose pools have other addresses.
+    /// Evicts the assignments of classes whose pools' addresses changed.
     fn forget_rediscovered(&mut self, fleet: &Fleet, discovered: &Discovered) {
         let changed = fleet.pools().map(|(pool, _)| pool).filter(|pool| {
             let key = fleet.pool_key(*pool);
@@ -184,7 +184,7 @@ impl Kept {
         self.discovered.clone_from(discovered);
     }
 
-    /// Forgets the assignments of services of which an endpoint was taken out or put back, or has another address.
+    /// Evicts the assignments of services with an endpoint that was removed, restored or changed address.
     fn forget_moved(&mut self, fleet: &Fleet, plan: &Plan, resolved: &Resolved) {
         let out: BTreeSet<EndpointIx> = plan.endpoints_out.iter().copied().collect();
         let moved = out.symmetric_difference(&self.out).filter_map(|e| fleet.endpoints.get(e.at()));

@@ -1,20 +1,19 @@
-//! Assignments: where a class's requests of one client group go.
+//! Builds the `ClusterLoadAssignment` for one class and client group.
 //!
-//! Owns the layout: priority 0 holds the plan's weights, one locality per region, weight in basis points (times a common
-//! factor while load is shed); the spill
-//! rings follow as priorities 1 and up, each weighted by what its regions can safely carry. Refuses a region outside
-//! the class's permitted set even if the plan should name one (the linter's rule, held once more where bytes leave).
+//! Priority 0 holds the plan's weights, one locality per region, in basis points (times a common factor while
+//! shedding). The spill rings follow as priorities 1 and up, weighted by each region's safe capacity. A region outside
+//! the class's permitted set is never listed, even if the plan names it. This repeats the linter's check at the point
+//! of output.
 //!
-//! A permitted region in neither list (drained, Down, without a share) is listed last, in a priority of its own, with
-//! every host DRAINING and without a weight. Envoy counts such a host as unhealthy: with panic switched off (see the
-//! clusters) it gives it no new request, not even when nothing else is left, and lets the streams under way end by
-//! themselves; and it goes on reporting what is open there, by which the servers see when a drained region is empty. In
-//! a priority above, its hosts would count in that priority's health and move traffic to the spill rings. Where nothing
-//! carries, that priority is the only one. A forbidden region is not listed at all.
+//! A permitted region that is in neither list (drained, Down or without a share) goes into a final priority, with no
+//! weight and every host DRAINING. Envoy treats such hosts as unhealthy. With panic mode off it sends them no new
+//! requests, even if nothing else is left, and lets open streams finish. It keeps reporting their in-flight requests,
+//! which is how the servers see that a drained region is empty. In a higher priority these hosts would lower its health
+//! and push traffic to the spill rings. If no region carries traffic, this is the only priority.
 //!
-//! Overprovisioning is Envoy's 140: a region keeps its whole weight until 2/7 of its listed hosts are ejected, and loses
-//! it in proportion below; priority 0 spills by the same rule. The siblings of an ejected host therefore never carry
-//! more than 1.4 times their share before the servers' verdict takes it over. No other health status is ever sent.
+//! The overprovisioning factor is Envoy's default of 140: a region keeps its full weight until 2/7 of its listed hosts
+//! are ejected, then loses it proportionally, and priority 0 spills by the same rule. The remaining hosts therefore
+//! carry at most 1.4 times their share until the servers' verdict takes over. No other health status is ever sent.
 
 use crate::values::{address, ip, text, tidegate, uint};
 use crate::{Resolved, TranslateError, names};
@@ -51,7 +50,7 @@ pub(crate) struct Places {
 }
 
 impl Places {
-    /// Of those services for which `wanted` holds.
+    /// Collects the endpoints of the services for which `wanted` is true.
     pub(crate) fn of(
         fleet: &Fleet,
         plan: &Plan,
@@ -114,9 +113,10 @@ impl Places {
     fn hosts(&self, fleet: &Fleet, class: ClassIx, region: RegionIx) -> Vec<LbEndpoint> {
         let mut hosts = self.by_place.get(&(fleet.classes[class.at()].service, region)).cloned().unwrap_or_default();
         let pools = self.pools.get(&(class, region)).map_or(&[][..], Vec::as_slice);
-        // A gateway counts for the pods behind it. Alone in its region it needs no weight, and pod changes send nothing.
+        // A gateway is weighted by the pods behind it. If it is alone in its region it needs no weight, so pod changes
+        // cause no update.
         let shared = pools.len() > 1 || !hosts.is_empty();
-        // While a service is converted, a listed endpoint is often the very load balancer that is discovered.
+        // While a service migrates to discovery, a listed endpoint is often the same load balancer that is discovered.
         let gateways = pools.iter().filter(|(_, gateway)| *gateway).flat_map(|(pool, _)| &pool.all);
         let gateways: Vec<_> = gateways.map(|at| address(&at.ip().to_string(), at.port())).collect();
         hosts.retain(
@@ -125,7 +125,7 @@ impl Places {
         for (pool, gateway) in pools {
             let weight = (shared && *gateway).then(|| (pool.ready / pool.all.len().max(1) as u32).max(1));
             hosts.extend(pool.all.iter().map(|at| LbEndpoint {
-                // Pods are many, and their locality names the country.
+                // Pods get no metadata: there are many, and their locality already names the country.
                 metadata: self.metadata[region.at()].as_ref().filter(|_| *gateway).cloned(),
                 load_balancing_weight: weight.and_then(uint),
                 host_identifier: Some(HostIdentifier::Endpoint(Endpoint {
@@ -139,7 +139,7 @@ impl Places {
     }
 }
 
-/// Addresses of an endpoint in order, all of one kind, each with the host name it stands for.
+/// An endpoint's addresses, sorted and of one IP family, each with its host name.
 fn addresses(
     endpoint: &tidegate_domain::Endpoint,
     resolved: &Resolved,
@@ -148,13 +148,13 @@ fn addresses(
         return Ok(vec![(literal.to_string(), String::new())]);
     }
     let host = endpoint.host.to_ascii_lowercase();
-    // Looked up and not found (an empty answer): this endpoint is left out and all others are served.
+    // A name that resolved to nothing leaves out only this endpoint. A name never looked up is an error.
     let Some(found) = resolved.get(&host) else {
         return Err(TranslateError::Unresolved { endpoint: endpoint.name.to_string(), host });
     };
-    // A machine with an address of each kind would be two endpoints: twice its weight, and half of that lost at an edge
-    // without IPv6. IPv4 is the kind that every edge has. Envoy could be given both for one endpoint (`additional_addresses`),
-    // but which two belong to one machine a name with several does not tell, and our own edge tries no second.
+    // A dual-stack host would become two endpoints, with twice the weight and half of it unreachable from an edge
+    // without IPv6. Every edge has IPv4. Envoy's `additional_addresses` could hold both, but DNS does not say which two
+    // belong to one host, and our own edge tries only one.
     let v4 = found.iter().any(IpAddr::is_ipv4);
     let found: BTreeSet<_> = found.iter().filter(|a| a.is_ipv4() || !v4).collect();
     Ok(found.into_iter().map(|a| (a.to_string(), host.clone())).collect())
@@ -166,8 +166,8 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &Places) -> 
     let mut hosts: BTreeMap<RegionIx, Vec<LbEndpoint>> = hosts.filter(|(_, hosts)| !hosts.is_empty()).collect();
     let mut seen = BTreeSet::new();
     let mut priorities: Vec<Vec<(RegionIx, u32)>> = Vec::new();
-    // Envoy hands `drop_overloads` to its workers only with a change of hosts or weights, and would go on dropping the
-    // old share. So the weights are multiplied by a factor that follows the shed share; their ratios stay.
+    // Envoy passes `drop_overloads` to its workers only when hosts or weights change, and would otherwise keep dropping
+    // the old share. So the weights are scaled by a factor derived from the shed share, which preserves their ratios.
     let factor = if let Serving::Routed { shed } = split.serving { 1 + u32::from(shed.get()) } else { 1 };
     let first: Vec<(RegionIx, u32)> =
         split.weights.iter().map(|w| (w.region, u32::from(w.share.get()) * factor)).collect();
@@ -179,7 +179,7 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &Places) -> 
             .filter(|(region, _)| seen.insert(*region))
             .collect();
         kept.sort_unstable();
-        // Envoy wants priorities without a gap.
+        // Envoy requires contiguous priorities.
         if !kept.is_empty() {
             priorities.push(kept);
         }

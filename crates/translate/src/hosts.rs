@@ -1,6 +1,5 @@
-//! Host names among the endpoints: which there are, what is known of them, and who has no address because of them.
-//!
-//! Owns no resolver: names are looked up by the caller.
+//! Lists the host names among a fleet's endpoints and finds the services left without an address by unresolved names.
+//! The caller does the DNS lookups.
 
 use crate::Resolved;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +13,14 @@ pub fn hosts(fleet: &Fleet) -> BTreeMap<String, u16> {
     named.map(|e| (e.host.to_ascii_lowercase(), e.port)).collect()
 }
 
-/// Every host name of `fleet` with what is known of it; unknown ones with nothing, so that only they are left out.
+/// Every host name of `fleet` with its last known addresses. Unknown names get an empty list, so only they are left
+/// out.
 #[must_use]
 pub fn known(fleet: &Fleet, last: &Resolved) -> Resolved {
     hosts(fleet).into_keys().map(|host| (host.clone(), last.get(&host).cloned().unwrap_or_default())).collect()
 }
 
-/// Endpoints put together by `key`: those that have no address at all, each with its host names.
+/// Groups endpoints by `key` and returns the groups with no address at all, each with its host names.
 fn nowhere<K: Ord>(fleet: &Fleet, resolved: &Resolved, key: impl Fn(&Endpoint) -> K) -> BTreeMap<K, String> {
     let mut all: BTreeMap<K, (bool, BTreeSet<String>)> = BTreeMap::new();
     for endpoint in &fleet.endpoints {
@@ -35,7 +35,7 @@ fn nowhere<K: Ord>(fleet: &Fleet, resolved: &Resolved, key: impl Fn(&Endpoint) -
     gone.map(|(key, (_, hosts))| (key, hosts.into_iter().collect::<Vec<_>>().join(", "))).collect()
 }
 
-/// Places of services that have no address at all because no host name there is resolved: in words, for an alarm.
+/// Alarm messages for each service and region that has no address because none of its host names resolves.
 #[must_use]
 pub fn lost(fleet: &Fleet, resolved: &Resolved) -> Vec<String> {
     let places = nowhere(fleet, resolved, |e| (e.service, e.region)).into_iter();
@@ -46,10 +46,11 @@ pub fn lost(fleet: &Fleet, resolved: &Resolved) -> Vec<String> {
     words.collect()
 }
 
-/// What whoever sends `new`, to replace `old`, should know of its host names: a note where some have no address.
+/// Validates the host names of `new` before it replaces `old`. Returns a warning if some are unresolved.
 ///
 /// # Errors
-/// Services that would have no address anywhere, in words. One that has none as it is holds up no other change.
+/// One message per service that would have no address anywhere. A service that already has none does not block the
+/// change.
 pub fn judge(old: &Fleet, new: &Fleet, resolved: &Resolved) -> Result<Option<String>, Vec<String>> {
     let services = |fleet: &Fleet| nowhere(fleet, resolved, |e| fleet.services[e.service.at()].name.clone());
     let before = services(old);

@@ -1,12 +1,11 @@
-//! Plan and fleet in, Envoy resources out: one set per client group.
+//! Translates a fleet and a plan into Envoy resources, one set per client group.
 //!
-//! Owns every word that Envoy reads: names, clusters, assignments, routes, listeners, the bootstrap. Refuses to decide:
-//! weights, rings, refusals and shedding are taken from the plan as they stand. Pure: the same fleet and plan give the
-//! same bytes, also in another process, so that a hash of the content can be its version.
+//! Produces all Envoy configuration: names, clusters, assignments, routes, listeners and the bootstrap. Weights, rings,
+//! refusals and shedding are copied from the plan. The same fleet and plan give the same bytes in any process, so a
+//! content hash can serve as the version.
 //!
-//! What depends on what, so that versions move no more than they must:
-//! clusters and listeners on the fleet alone; routes on the fleet and on [`tidegate_domain::Serving`]'s variant;
-//! assignments on weights, spill rings, shed share and the endpoints taken out.
+//! To keep version changes minimal, clusters and listeners depend only on the fleet; routes on the fleet and the
+//! [`tidegate_domain::Serving`] variant; and assignments on weights, spill rings, shed share and removed endpoints.
 
 pub mod bootstrap;
 mod clusters;
@@ -34,10 +33,10 @@ pub use encoded::{EncodeError, EncodedGroup, Encoder};
 pub use routes::Refusal;
 pub use snapshot::{Alone, PublishFault, Publisher};
 
-/// Everything that the edges of one client group are told. Each list is sorted by name.
+/// All resources for the edges of one client group. Each list is sorted by name.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupResources {
-    /// Whose.
+    /// The client group.
     pub group: GroupIx,
     /// One per class that is routed for this group, named `service/class`.
     pub clusters: Vec<(String, Cluster)>,
@@ -45,7 +44,7 @@ pub struct GroupResources {
     pub endpoints: Vec<(String, ClusterLoadAssignment)>,
     /// One per listener of the fleet.
     pub listeners: Vec<(String, Listener)>,
-    /// One per listener, named as it.
+    /// One per listener, with the same name.
     pub routes: Vec<(String, RouteConfiguration)>,
 }
 
@@ -53,10 +52,10 @@ pub struct GroupResources {
 /// resolved by the caller, who keeps the last set when an answer fails or is empty.
 pub type Resolved = BTreeMap<String, Vec<IpAddr>>;
 
-/// Why nothing was translated. No state has changed; the same input fails again.
+/// Translation error. No state has changed, and the same input fails again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TranslateError {
-    /// The plan speaks of another fleet; its indexes would name other things.
+    /// The plan was made for another fleet revision, so its indexes do not apply.
     #[error("the plan was made for fleet {plan}, not for {fleet}")]
     OtherFleet {
         /// Revision of the fleet that was given.
@@ -64,7 +63,7 @@ pub enum TranslateError {
         /// Revision that the plan names.
         plan: String,
     },
-    /// A host name that no resolution was given for. Retry with it resolved.
+    /// A host name has no resolved address. Resolve it and retry.
     #[error("endpoint `{endpoint}` has the host name `{host}`, for which no address is known")]
     Unresolved {
         /// The endpoint's name.
@@ -91,8 +90,8 @@ pub fn translate(fleet: &Fleet, plan: &Plan) -> Result<Vec<GroupResources>, Tran
     translate_resolved(fleet, plan, &Resolved::new())
 }
 
-/// As [`translate`], with the addresses of host names. A name with several addresses gives as many endpoints, but of IPv4 alone
-/// where it has both kinds.
+/// Like [`translate`], with resolved host names. Each address becomes an endpoint. If a name has both IPv4 and IPv6
+/// addresses, only IPv4 is used.
 ///
 /// # Errors
 /// See [`TranslateError`].
@@ -145,8 +144,8 @@ fn assignments(
     all
 }
 
-/// The classes that `group` is served. A group whose own jurisdiction is not permitted gets no cluster at all, whatever
-/// the plan says: an address that an edge does not know cannot be reached by it.
+/// The classes routed for `group`. A group in a jurisdiction that is not permitted gets no cluster, regardless of the
+/// plan, so its edges never learn the addresses.
 fn routed_classes(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<ClassIx> {
     (0..fleet.classes.len())
         .map(ClassIx::from)
@@ -154,10 +153,10 @@ fn routed_classes(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<ClassIx> {
         .collect()
 }
 
-/// What a request of a class meets at a group.
+/// How requests of a class are handled for a client group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// Its cluster.
+    /// Forwarded to the class's cluster.
     Routed,
     /// 451.
     WrongJurisdiction,
@@ -170,7 +169,7 @@ impl Answer {
     }
 }
 
-/// A class without a split answers as one without a place: silence is not a permission.
+/// A class without a split is treated as having no location (503), so a missing entry never permits traffic.
 pub(crate) fn serving(fleet: &Fleet, plan: &Plan, class: ClassIx, group: GroupIx) -> Answer {
     if !fleet.permits_group(class, group) {
         return Answer::WrongJurisdiction;

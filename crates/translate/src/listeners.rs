@@ -1,8 +1,7 @@
-//! Listeners: one per listener of the fleet, with its routes by RDS. Depends on the fleet alone, so that no plan ever
-//! drains a listener's connections.
+//! One Envoy listener and HTTP connection manager per fleet listener, with routes by RDS. Listeners depend only on the
+//! fleet, so a plan never drains their connections.
 //!
-//! Owns the HTTP connection manager. Refuses an address that is not an IP, and every `x-envoy-*` header of a client:
-//! one of them can widen what may be tried again.
+//! Addresses must be IPs. Clients' `x-envoy-*` headers are stripped, because they could widen the retry policy.
 
 use crate::routes::Refusal;
 use crate::values::{address, ads, any, ip, millis, uint};
@@ -45,7 +44,7 @@ fn listener(of: &tidegate_domain::Listener) -> Result<Listener, TranslateError> 
         name: names::listener(of),
         address: address(&bind.to_string(), of.port),
         filter_chains: vec![FilterChain { filters: vec![filter], ..FilterChain::default() }],
-        // Also the longest body that can be sent again after a failed connection; Envoy's own default, said aloud.
+        // Also the largest body that can be retried after a failed connection. This is Envoy's default, set explicitly.
         per_connection_buffer_limit_bytes: uint(1024 * 1024),
         ..Listener::default()
     })
@@ -66,7 +65,7 @@ fn connection_manager(of: &tidegate_domain::Listener) -> HttpConnectionManager {
         http_filters: vec![router],
         server_name: "tidegate".to_owned(),
         use_remote_address: yes,
-        // No address counts as internal: `x-envoy-retry-on` and its kin are stripped from whoever sends them.
+        // No address counts as internal, so `x-envoy-retry-on` and similar headers are stripped from all clients.
         internal_address_config: Some(InternalAddressConfig::default()),
         generate_request_id: yes,
         normalize_path: yes,
@@ -77,7 +76,7 @@ fn connection_manager(of: &tidegate_domain::Listener) -> HttpConnectionManager {
     }
 }
 
-/// Envoy answers a request dropped by `drop_overloads` 503 without a word; this adds when to come again, and why.
+/// Adds `retry-after` and the reason to the bare 503 that Envoy returns for a request dropped by `drop_overloads`.
 fn shed_reply() -> ResponseMapper {
     let flags = ResponseFlagFilter { flags: vec!["DO".to_owned()] };
     ResponseMapper {

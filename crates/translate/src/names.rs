@@ -1,6 +1,4 @@
-//! Names both ways: ours to Envoy's, and back from what Envoy reports.
-//!
-//! Owns the spelling; refuses to guess: an unknown name is `None`.
+//! Maps Tidegate names to Envoy resource names and back. An unknown name gives `None`.
 
 use crate::Resolved;
 use std::collections::BTreeMap;
@@ -21,7 +19,7 @@ pub fn class(fleet: &Fleet, cluster: &str) -> Option<ClassIx> {
     service.classes.iter().copied().find(|c| fleet.classes[c.at()].name.as_str() == class)
 }
 
-/// Envoy's name of a listener is ours.
+/// An Envoy listener has the same name as the fleet's listener.
 #[must_use]
 pub fn listener(listener: &Listener) -> String {
     listener.name.to_string()
@@ -33,17 +31,17 @@ pub fn route_configuration(of: &Listener) -> String {
     listener(of)
 }
 
-/// Every endpoint by where it listens, as load reports name it: for whoever asks often.
+/// Index of endpoints by socket address, for fast lookups from load reports.
 #[derive(Debug, Clone, Default)]
 pub struct Addresses {
-    /// The fleet revision whose endpoints are meant.
+    /// The fleet revision that the indexes refer to.
     pub revision: Revision,
     by_service: BTreeMap<String, BTreeMap<SocketAddr, EndpointIx>>,
 }
 
 impl Addresses {
-    /// Of the endpoints of `fleet`, those included that are given by host name and resolved. An address that a service has
-    /// twice, by two names, is nobody's: whose requests went there cannot be told.
+    /// Indexes the endpoints of `fleet`, including resolved host names. An address shared by two endpoints of a service
+    /// is left out, because its requests cannot be attributed.
     #[must_use]
     pub fn of(fleet: &Fleet, resolved: &Resolved) -> Self {
         let mut by_service: BTreeMap<String, BTreeMap<SocketAddr, Option<EndpointIx>>> = BTreeMap::new();
@@ -78,10 +76,10 @@ pub fn locality_region(fleet: &Fleet, region: tidegate_domain::RegionIx) -> Stri
     fleet.regions[region.at()].name.to_string()
 }
 
-/// The class that takes requests which match none: the configured one, or, where none is configured, one whose permitted
-/// set lies within the set of every class of the service. Such a class *is* the intersection of all permitted sets as
-/// far as places go, so no request leaves what all classes allow. `None`: 451. (An intersection that is not empty but is
-/// no class's own set has no split in any plan, and is refused as well.)
+/// The class for requests that match none. This is the configured class, or else one whose permitted set is a subset of
+/// that of every class of the service. Such a set equals the intersection of all permitted sets, so no request goes
+/// anywhere that some class forbids. `None` means 451. That includes a non-empty intersection that is no class's own
+/// set, since no plan has a split for it.
 #[must_use]
 pub fn unmatched(fleet: &Fleet, service: ServiceIx) -> Option<ClassIx> {
     use tidegate_domain::Permitted;

@@ -1,18 +1,17 @@
-//! Routes: one configuration per listener, one virtual host per service (and one per host that selects a class).
+//! One route configuration per listener, with one virtual host per service and one per host that selects a class.
 //!
-//! Owns which request belongs to which class, which may be tried again, and the words of a refusal. Refuses to guess: a
-//! request of no class meets 451 unless a class stands in for it ([`crate::names::unmatched`]).
+//! Defines class matching, retry policies and refusal responses. A request that matches no class gets 451 unless there
+//! is a fallback class ([`crate::names::unmatched`]).
 //!
-//! - Each class is selected by its own header value or host, and only while no other class's value is there too (Envoy
-//!   looks at each value of a header that comes twice). So the order of classes has no meaning, and a request that claims
-//!   two classes has none: 451, also where a class stands in. On a host that selects a class no header is looked at.
-//! - The class header is passed on as it came. Where a class says that clients cannot set it, something in front of the
-//!   edge sets and strips it; an edge cannot tell the two apart, so it does neither.
-//! - GET, HEAD and OPTIONS are tried again after any failure of the place. Everything else only while it is certain that
-//!   no byte of it reached a backend: connection failed, or the stream was refused before it was looked at. (Envoy's
-//!   `reset-before-request` would promise the same of a connection already chosen; it is left out, for what it wins is
-//!   less than what a misjudged byte would cost.) Such requests have no per-try time-out either: they cannot be repeated,
-//!   so giving up early only loses them.
+//! - A class is selected by its header value or host, and only if no other class's value is also present (Envoy checks
+//!   each value of a repeated header). Class order therefore does not matter, and a request that claims two classes
+//!   gets 451 even if there is a fallback. On a host that selects a class, headers are ignored.
+//! - The class header is forwarded unchanged. If clients must not set it, a proxy in front of the edge has to set and
+//!   strip it; the edge cannot distinguish the two sources.
+//! - GET, HEAD and OPTIONS are retried after any upstream failure. Other methods are retried only if no byte can have
+//!   reached a backend: the connection failed or the stream was refused. Envoy's `reset-before-request` is not used,
+//!   because the gain is less than the cost of one wrongly repeated request. These methods also have no per-try
+//!   timeout: they cannot be repeated, so giving up early only loses them.
 
 use crate::values::{any, header, inline, millis, text, tidegate, uint};
 use crate::{Answer, names, serving};
@@ -32,18 +31,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{ClassIx, ClassMatch, Fleet, GroupIx, Permitted, Plan, ServiceIx};
 use tidegate_proto::{metadata, refusal as words};
 
-/// Why the edge answers by itself: the value of [`refusal::HEADER`](tidegate_proto::refusal::HEADER).
+/// Reason the edge responds locally: the value of [`refusal::HEADER`](tidegate_proto::refusal::HEADER).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
-    /// 451: the class may not be served where this edge stands.
+    /// 451: the class may not be served from this edge's jurisdiction.
     Jurisdiction,
-    /// 451: the request claims no class and none stands in, or it claims two.
+    /// 451: the request claims no class and there is no fallback, or it claims two.
     NoClass,
-    /// 503: the class has no permitted place at all.
+    /// 503: no permitted location is available for the class.
     NoPlace,
     /// 404: the class has no such path.
     NoRoute,
-    /// 503: shed, for the survivors cannot hold everything.
+    /// 503: shed, because the remaining locations lack capacity.
     Shed,
 }
 impl Refusal {
@@ -58,7 +57,7 @@ impl Refusal {
             Self::Shed => "shed",
         }
     }
-    /// The headers of such an answer.
+    /// Response headers for this refusal.
     pub(crate) fn headers(self) -> Vec<HeaderValueOption> {
         let mut all = vec![header(words::HEADER, self.as_str())];
         if matches!(self, Self::NoPlace | Self::Shed) {
@@ -88,7 +87,7 @@ pub(crate) fn all(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<(String, Ro
     by_listener.into_iter().map(config).collect()
 }
 
-/// What one service's routes are made from.
+/// Inputs for building one service's routes.
 struct View<'a> {
     fleet: &'a Fleet,
     plan: &'a Plan,
@@ -137,13 +136,13 @@ fn virtual_hosts(view: &View<'_>) -> Vec<VirtualHost> {
 fn claims(by_header: &[(ClassIx, &str, &str)], class: Option<ClassIx>) -> Vec<HeaderMatcher> {
     let matcher = |(of, name, value): &(ClassIx, &str, &str)| {
         let wanted = Some(*of) == class;
-        // A header that is not there is not another class's value.
+        // A missing header does not match another class's value.
         HeaderMatcher { invert_match: !wanted, treat_missing_header_as_empty: !wanted, ..exactly(name, value) }
     };
     by_header.iter().map(matcher).collect()
 }
 
-/// All routes of one class. `select` holds what tells it; empty on a host of its own.
+/// All routes of one class. `select` holds the header matchers that identify it, and is empty if it has its own host.
 fn class_routes(view: &View<'_>, class: ClassIx, select: &[HeaderMatcher], tag: &str) -> Vec<Route> {
     let name = format!("{tag}{}", view.fleet.class_name(class));
     match serving(view.fleet, view.plan, class, view.group) {
@@ -174,13 +173,13 @@ fn routed(view: &View<'_>, class: ClassIx, select: &[HeaderMatcher], name: &str)
             }
             let action = RouteAction {
                 cluster_specifier: Some(ClusterSpecifier::Cluster(names::cluster(view.fleet, class))),
-                // 0 means none, to Envoy as to us.
+                // 0 disables the timeout, in Envoy as in Tidegate.
                 timeout: millis(route.timeout.0),
-                // A stream without an end may be silent for as long as it likes.
+                // A stream with no timeout may also be idle indefinitely.
                 idle_timeout: if route.timeout.0 == 0 { millis(0) } else { None },
                 retry_policy: (route.retries > 0).then(|| retry_policy(route, retries)),
-                // A WebSocket lives as long as it likes, so only a route without a time may open one. On every other
-                // route, and for every other protocol, Envoy answers 403 by itself.
+                // WebSockets are long-lived, so only a route without a timeout may open one. On other routes, and for
+                // other upgrade protocols, Envoy returns 403.
                 upgrade_configs: if route.timeout.0 == 0 { vec![websocket()] } else { Vec::new() },
                 ..RouteAction::default()
             };
@@ -216,9 +215,9 @@ fn retry_policy(route: &tidegate_domain::Route, retries: Retries) -> RetryPolicy
         name: "envoy.retry_host_predicates.previous_hosts".to_owned(),
         config_type: Some(retry_host_predicate::ConfigType::TypedConfig(any(&PreviousHostsPredicate {}))),
     };
-    // A cloud dies with all its hosts: another host of the split is likely to be as dead as the first, a place that is
-    // not in the split at all seldom is. So every try goes to another priority: the split, then the spill rings in the
-    // order that was authorised, then the split again. All of them are permitted places.
+    // A cloud outage takes all its hosts, so another host in the split is likely dead too, while a location outside the
+    // split rarely is. Each retry therefore goes to another priority: the split, then the spill rings in their
+    // authorized order, then the split again. All of these are permitted locations.
     let elsewhere = RetryPriority {
         name: "envoy.retry_priorities.previous_priorities".to_owned(),
         config_type: Some(retry_priority::ConfigType::TypedConfig(any(&PreviousPrioritiesConfig {
@@ -226,8 +225,8 @@ fn retry_policy(route: &tidegate_domain::Route, retries: Retries) -> RetryPolicy
         }))),
     };
     let (retry_on, per_try_timeout) = match retries {
-        // A 500 too: a gray place answers it to a part of its requests, and another place does not. Where all places do, the
-        // retry budget bounds what is tried in vain (decision 0056).
+        // Includes 500: a gray location returns it for some requests while other locations do not. If all do, the retry
+        // budget bounds the wasted attempts.
         Retries::AnyFailure => {
             ("connect-failure,refused-stream,reset,5xx", Some(route.per_try_timeout.0).filter(|ms| *ms > 0))
         }
@@ -239,10 +238,11 @@ fn retry_policy(route: &tidegate_domain::Route, retries: Retries) -> RetryPolicy
         per_try_timeout: per_try_timeout.and_then(millis),
         retry_host_predicate: vec![predicate],
         retry_priority: Some(elsewhere),
-        // Hosts are drawn again this often to find one that has not been tried. Draws follow the weights, so a living
-        // place of few per cent is found only after many; a draw costs less than a microsecond, and only in a retry.
+        // Number of draws to find a host that has not been tried. Draws follow the weights, so finding a healthy
+        // location with a few percent of the traffic takes many. A draw costs under a microsecond and happens only on
+        // retries.
         host_selection_retry_max_attempts: 64,
-        // Another place is tried: nothing is won by waiting for this one.
+        // The retry goes to another location, so waiting gains nothing.
         retry_back_off: Some(RetryBackOff { base_interval: millis(5), max_interval: millis(50) }),
         ..RetryPolicy::default()
     }

@@ -1,28 +1,27 @@
-//! From plans to what is published: what each client group is served, and what one edge tries beside it.
-//!
-//! Owns which variant is whose. Refuses to let a trial that cannot be said hold back what all others are told.
+//! Publishes plans as xDS snapshots: one variant per client group, plus an optional canary for one edge. A canary that
+//! cannot be published never blocks the other edges' configuration.
 
 use crate::databases::{self, DatabaseRoute};
 use crate::{EncodeError, EncodedGroup, Encoder, Resolved};
 use tidegate_domain::{Discovered, Fleet, Plan};
 use tidegate_xds::server::{Engine, PublishError, ResourceError, Snapshot, SnapshotBuilder, Variant};
 
-/// What one edge tries.
+/// A canary plan for one edge.
 #[derive(Debug, Clone, Copy)]
 pub struct Alone<'a> {
     /// The edge's name.
     pub edge: &'a str,
     /// Its client group.
     pub group: &'a str,
-    /// How that is called among the variants.
+    /// Name of the canary's variant.
     pub variant: &'a str,
-    /// Whose indexes the plan uses.
+    /// The fleet that the plan's indexes refer to.
     pub fleet: &'a Fleet,
     /// The plan.
     pub plan: &'a Plan,
 }
 
-/// Why nothing was published. What stood before stands.
+/// Publishing error. The previous snapshot stays active.
 #[derive(Debug, thiserror::Error)]
 pub enum PublishFault {
     /// The plan cannot be encoded.
@@ -31,28 +30,30 @@ pub enum PublishFault {
     /// A route of a database cannot be encoded.
     #[error(transparent)]
     Route(#[from] ResourceError),
-    /// The engine does not take it.
+    /// The engine rejected the snapshot.
     #[error(transparent)]
     Engine(#[from] PublishError),
 }
 
-/// Publishes plans, one after the other: what did not change is not encoded again.
+/// Publishes successive plans, re-encoding only what changed.
 #[derive(Debug, Default)]
 pub struct Publisher {
     all: Encoder,
-    // An encoder keeps what it made for one fleet, and a trial's is another: with one for both, each publication would encode
-    // everything anew.
+    // An encoder caches one fleet, and a canary's fleet differs. A shared encoder would re-encode everything on each
+    // publication.
     one: Encoder,
     routes: Vec<DatabaseRoute>,
 }
 
 impl Publisher {
-    /// Sets the routes of databases that go out with every plan from now on. True: they have changed, publish again.
+    /// Sets the database routes published with every later plan. Returns true if they changed and the caller should
+    /// publish again.
     pub fn route(&mut self, routes: Vec<DatabaseRoute>) -> bool {
         std::mem::replace(&mut self.routes, routes) != self.routes
     }
 
-    /// Sets the addresses of discovered pools for every plan from now on. True: they have changed, publish again.
+    /// Sets the addresses of discovered pools for every later plan. Returns true if they changed and the caller should
+    /// publish again.
     pub fn discover(&mut self, discovered: &Discovered) -> bool {
         let changed = self.all.discovered != *discovered;
         self.all.discovered.clone_from(discovered);
@@ -60,11 +61,11 @@ impl Publisher {
         changed
     }
 
-    /// Publishes a plan to all groups, and `alone` to its edge. Where that cannot be said to an edge, all others are told theirs
-    /// without it, and the answer is why.
+    /// Publishes a plan to all groups, and the canary `alone` to its edge. If the canary cannot be published, publishes
+    /// without it and returns the reason.
     ///
     /// # Errors
-    /// When what all are to be served cannot be published.
+    /// When the main plan cannot be published.
     pub fn publish(
         &mut self,
         engine: &Engine,

@@ -1,8 +1,8 @@
-//! What Envoy is told, on a fleet small enough to read.
+//! Tests of the generated Envoy resources, on a small fleet.
 
 #![allow(
     clippy::disallowed_methods,
-    reason = "tests measure how long encoding takes, and ask whether real parts are required"
+    reason = "tests measure encoding time and read whether real dependencies are required"
 )]
 
 mod databases;
@@ -215,7 +215,7 @@ fn a_refusal_says_why_and_when_to_come_again() {
     assert_eq!(got.clusters.iter().map(|(n, _)| n.as_str()).collect::<Vec<_>>(), ["payroll/us-ca"]);
 }
 
-/// A plan that lies cannot make an edge in the wrong country serve, nor list a forbidden region (I6).
+/// A bad plan cannot make an edge in the wrong country serve a class, or list a forbidden region (I6).
 #[test]
 fn a_lying_plan_is_not_followed() {
     let fleet = fleet();
@@ -229,7 +229,7 @@ fn a_lying_plan_is_not_followed() {
     assert_eq!(read_assignment(eu), ["P0 aws/eu-central-1 w=5000 DE [127.0.1.1:19000]", rest]);
 }
 
-/// What a permitted region still has open must be seen: it is listed after everything that may carry.
+/// A permitted region's open requests must stay visible, so it is listed after all regions that may carry traffic.
 #[test]
 fn a_permitted_place_without_a_share_is_listed_last_and_draining() {
     let fleet = fleet();
@@ -277,7 +277,7 @@ fn the_stand_in_is_configured_or_lies_within_every_class() {
     let stands_in = &routes[routes.len() - 2];
     let expected = "unmatched:payroll/open#1.other: / x-residency!=eu x-residency!=us-ca -> cluster";
     assert!(stands_in.starts_with(expected), "{stands_in}");
-    assert_eq!(routes.last().map(String::as_str), Some("payroll/none!no-class: / -> 451"), "who claims two");
+    assert_eq!(routes.last().map(String::as_str), Some("payroll/none!no-class: / -> 451"), "a request that claims two classes");
 }
 
 #[test]
@@ -301,7 +301,7 @@ fn metadata_names_place_and_class() {
     assert_eq!(
         field(got.clusters[1].1.metadata.as_ref(), "permitted").as_deref(),
         Some("*"),
-        "anywhere, and it says so"
+        "`anywhere` is stated explicitly"
     );
 }
 
@@ -336,7 +336,7 @@ fn limits_come_from_what_the_fleet_can_carry() {
     assert_eq!(budget.min_retry_concurrency.map(|v| v.value), Some(150), "half a second of 300 req/s");
 }
 
-/// A fleet of the size that is planned in 20 ms does not take seconds to put into Envoy's words.
+/// Translates a large fleet, of a size that is planned in 20 ms.
 #[test]
 fn a_thousand_services_in_thirty_regions() {
     let mut fleet = fleet();
@@ -367,7 +367,7 @@ fn a_thousand_services_in_thirty_regions() {
     let got = translate(&fleet, &plan).expect("translates");
     assert_eq!(got[0].clusters.len(), 1000);
     assert!(got[0].endpoints.iter().all(|(_, a)| a.endpoints.len() == 30));
-    assert_eq!(got[1].clusters.len(), 0, "no rights in the US");
+    assert_eq!(got[1].clusters.len(), 0, "not permitted in the US");
 }
 
 #[test]
@@ -428,7 +428,7 @@ fn bytes(all: &[GroupResources]) -> Vec<Vec<u8>> {
     out
 }
 
-/// Encoded maps keep an order: equal content has equal bytes, or every edge would be sent everything again.
+/// Equal content must encode to equal bytes, maps included, or every edge would be sent everything again.
 #[test]
 fn equal_content_has_equal_bytes() {
     let fleet = fleet();
@@ -469,8 +469,9 @@ fn region_of<'a>(fleet: &'a Fleet, name: &str) -> &'a Region {
 }
 
 proptest! {
-    /// I6 at this door: whatever the plan says, no place outside the permitted set is ever told to an edge, and no edge
-    /// outside it is told of the class. Weights are the plan's own; nothing is sent twice; priorities have no gap.
+    /// I6 at the xDS boundary: for any plan, no forbidden location is sent to an edge, and no edge outside the
+    /// permitted set receives the class. Weights match the plan, nothing is listed twice, and priorities are
+    /// contiguous.
     #[test]
     fn whatever_the_plan_says(plan in any_plan()) {
         let fleet = fleet();
@@ -526,7 +527,7 @@ proptest! {
         }
     }
 
-    /// Pure: the same plan twice, the same bytes; and reweights never touch clusters or listeners.
+    /// The same plan gives the same bytes, and weight changes never affect clusters or listeners.
     #[test]
     fn the_same_again(plan in any_plan()) {
         let fleet = fleet();

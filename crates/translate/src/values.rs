@@ -1,4 +1,4 @@
-//! Small protobuf values that every resource needs. Owns no meaning.
+//! Constructors for small protobuf values used by all resource types.
 
 use envoy_types::pb::envoy::config::core::v3::{
     Address, AggregatedConfigSource, ApiVersion, ConfigSource, DataSource, HeaderValue, HeaderValueOption, Metadata,
@@ -32,13 +32,13 @@ pub(crate) fn address(ip: &str, port: u16) -> Option<Address> {
     Some(Address { address: Some(address::Address::SocketAddress(socket)) })
 }
 
-/// Whether Envoy can bind or connect to `host` as it stands.
+/// Parses `host` as an IP address, which Envoy can bind or connect to without resolution.
 pub(crate) fn ip(host: &str) -> Option<IpAddr> {
     host.parse().ok()
 }
 
-/// ADS, waiting for as long as it takes: Envoy's 15 s would give up and use an empty cluster or route table, which
-/// loses routes because the control plane died between two messages.
+/// ADS with no initial fetch timeout. After its default 15 s, Envoy would continue with an empty cluster or route
+/// table, losing routes if the control plane died between two messages.
 pub(crate) fn ads() -> Option<ConfigSource> {
     Some(ConfigSource {
         resource_api_version: ApiVersion::V3 as i32,
@@ -76,9 +76,9 @@ pub(crate) fn tidegate<const N: usize>(fields: [(&str, Value); N]) -> Option<Met
     Some(Metadata { filter_metadata, ..Metadata::default() })
 }
 
-/// A map that iterates, and so is encoded, by growing key. The generated type is a `HashMap`, whose order differs from
-/// instance to instance: encoded as it comes, equal content would get another hash and be sent again. A clone keeps the
-/// order, since it keeps hasher and buckets. Up to four keys: 24 orders, so that a few dozen tries are enough.
+/// Builds a map that iterates, and so encodes, in key order. The generated type is a `HashMap`, whose order varies
+/// between instances, so equal content would hash differently and be resent. Clones keep the order, since they keep the
+/// hasher and buckets. With at most four keys there are 24 orders, so a few dozen attempts suffice.
 fn in_order(fields: &BTreeMap<String, Value>) -> HashMap<String, Value> {
     debug_assert!(fields.len() <= 4, "more fields than orders can be tried");
     loop {

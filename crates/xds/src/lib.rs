@@ -1,10 +1,10 @@
-//! The xDS protocol engine: delta (incremental) ADS over opaque named resources, both ends of it.
+//! Server and client for delta (incremental) ADS over opaque named resources.
 //!
-//! Owns: content-hash versions, subscriptions, ACK and NACK, the order of types, pre-encoded responses, resume after
-//! a reconnect. Refuses: to know what a resource means, who may read it (that is [`server::Admission`]'s), or when to
-//! publish. Source of the rules: the xDS protocol text of Envoy (`xds_protocol.rst`) and gRPC proposals A46, A57.
+//! Handles content-hash versions, subscriptions, ACK and NACK, type ordering, pre-encoded responses and resuming after
+//! a reconnect. The caller decides what resources mean, when to publish and, through [`server::Admission`], who may
+//! read them. Follows Envoy's `xds_protocol.rst` and gRPC proposals A46 and A57.
 //!
-//! Each end is a machine without IO and a thin tokio shell over tonic.
+//! Each side is a state machine without I/O, wrapped in a thin tokio task over tonic.
 
 #[cfg(feature = "client")]
 pub mod client;
@@ -14,5 +14,5 @@ mod type_url;
 
 pub use type_url::TypeUrl;
 
-/// Among `node.client_features`: the client compares generations, and takes none that is older than what it holds.
+/// Entry in `node.client_features`: the client compares generations and rejects any older than the one it has.
 pub const REFUSES_OLDER: &str = "tidegate.refuses_older";

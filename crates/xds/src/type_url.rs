@@ -1,4 +1,4 @@
-//! The four resource types that the engine serves, in the order in which they may be made. Refuses every other type.
+//! The four resource types that the engine serves, in make-before-break order.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ impl TypeUrl {
     /// Every type, in make-before-break order.
     pub const ALL: [TypeUrl; 4] = [TypeUrl::Cds, TypeUrl::Eds, TypeUrl::Lds, TypeUrl::Rds];
 
-    /// The type's URL as it stands on the wire.
+    /// The type URL used on the wire.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -31,7 +31,7 @@ impl TypeUrl {
         }
     }
 
-    /// The name people use for the type: `CDS`, `EDS`, `LDS`, `RDS`.
+    /// Short name of the type: `CDS`, `EDS`, `LDS`, `RDS`.
     #[must_use]
     pub const fn short(self) -> &'static str {
         match self {

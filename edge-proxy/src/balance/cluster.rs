@@ -1,9 +1,8 @@
-//! A cluster with its assignment: immutable but for counters and for who is out.
+//! A cluster with its assignment, and endpoint selection. Immutable except for counters and ejection state.
 //!
-//! Owns the pick. Between places the shares are exact (see [`Sequence`]); within one, the less loaded of two drawn
-//! endpoints. A retry looks for another provider first, in the weights and then in the spill rings, then for another
-//! endpoint, then takes anything. When everything permitted is out, everything permitted is tried: the network's doubt
-//! must not become an outage of its own.
+//! Shares between localities are exact (see [`Sequence`]). Within a locality, the less loaded of two random endpoints
+//! wins. A retry prefers another provider (in the weights, then in the spill rings), then another endpoint, then any.
+//! If every permitted endpoint is ejected, all are tried, so that ejection cannot itself cause an outage.
 
 use super::pulse::Pulse;
 use super::{Host, Memory, Sequence, random, random_below};
@@ -18,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::SystemTime;
 
-/// Scale of a part within shares that are computed.
+/// Fixed-point scale for computed shares.
 const SCALE: u64 = 1 << 32;
 /// Parts per million.
 const WHOLE: u64 = 1_000_000;
@@ -34,14 +33,14 @@ pub(crate) struct Place {
     pub(crate) hosts: Vec<Arc<Host>>,
     /// By host; empty where all are equal.
     host_weights: Vec<u32>,
-    /// Endpoints that end what they have and are given nothing. They are not among the hosts: no pick can reach them.
+    /// Number of draining endpoints. They are not in `hosts`, so they can never be picked.
     pub(crate) draining: usize,
     pub(crate) load: Arc<PlaceLoad>,
     pub(crate) meters: Arc<PlaceMeters>,
     pub(crate) pulse: Arc<Pulse>,
 }
 
-/// What outlives an assignment.
+/// Cluster state that persists across assignments.
 #[derive(Debug)]
 pub(crate) struct Runtime {
     pub(crate) requests: AtomicU32,
@@ -65,7 +64,7 @@ impl Default for Runtime {
 }
 
 impl Runtime {
-    /// Leave for one more retry under the budget; give it back with [`Runtime::end_retry`].
+    /// Reserves one retry from the budget, if available. Release it with [`Runtime::end_retry`].
     pub(crate) fn begin_retry(&self, budget: Budget) -> bool {
         let limit = match budget {
             Budget::Fixed(limit) => limit,
@@ -87,26 +86,26 @@ impl Runtime {
     }
 }
 
-/// Shares of places as they stand with those that are out.
+/// Locality shares, adjusted for ejected hosts.
 #[derive(Debug, Default)]
 struct Live {
-    /// (end of its part, place)
+    /// (end of its range, locality index)
     parts: Vec<(u64, usize)>,
     total: u64,
-    /// Everything is out: endpoints that are out count as in.
+    /// Every endpoint is ejected, so ejection is ignored.
     fail_open: bool,
-    /// Who was out then, in the order of places and hosts.
+    /// Ejection flags when these shares were computed, in locality and host order.
     out: Vec<bool>,
 }
 
-/// Where a request has been already.
+/// Hosts and providers that a request has already tried.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Tried {
     pub(crate) hosts: Vec<SocketAddr>,
     pub(crate) providers: Vec<Arc<str>>,
 }
 
-/// Which places, and which endpoints in them.
+/// A locality filter and a host filter.
 type Step<'a> = (&'a dyn Fn(&Place) -> bool, &'a dyn Fn(&Host) -> bool);
 
 /// Why there is no endpoint.
@@ -127,17 +126,17 @@ pub(crate) struct Cluster {
     overprovisioning: u64,
     pub(crate) runtime: Arc<Runtime>,
     live: ArcSwap<Live>,
-    /// Endpoints that the assignment had and the class does not permit. They are not here.
+    /// Number of endpoints in the assignment that the class does not permit. They were dropped.
     pub(crate) forbidden: usize,
     pub(crate) cluster_version: String,
     pub(crate) assignment_version: String,
     pub(crate) since: SystemTime,
-    /// Requests by place at the moment when this assignment came into use.
+    /// Request count per locality when this assignment took effect.
     pub(crate) baseline: Vec<u64>,
 }
 
 impl Cluster {
-    /// Puts a cluster and its assignment together. Hosts, counters and who is out are taken over from `old`.
+    /// Combines a cluster and its assignment. Hosts, counters and ejection state carry over from `old`.
     pub(crate) fn build(
         spec: Arc<ClusterSpec>,
         assignment: &Assignment,
@@ -154,7 +153,7 @@ impl Cluster {
         let mut forbidden = 0;
         let mut places = Vec::new();
         for of in &assignment.localities {
-            // The hard filter: what the law does not permit never becomes a candidate, whoever sent it.
+            // Residency filter: a forbidden locality never becomes a candidate, whatever the server sent.
             if !spec.permits(&of.jurisdiction) {
                 forbidden += of.endpoints.len() + of.draining;
                 continue;
@@ -197,7 +196,7 @@ impl Cluster {
         cluster
     }
 
-    /// Computes the shares again, after somebody went out or came back.
+    /// Recomputes the shares after a host is ejected or readmitted.
     pub(crate) fn refresh(&self) {
         self.live.store(Arc::new(self.compute()));
     }
@@ -219,7 +218,7 @@ impl Cluster {
         }
         let fail_open = loads.iter().all(|l| *l == 0);
         if fail_open {
-            // The first priority that has anybody: those before it may hold nothing that is permitted.
+            // Use the first priority with any host. Earlier ones may have no permitted host.
             let first = self.places.iter().filter(|p| !p.hosts.is_empty()).map(|p| p.priority).min();
             if let Some(load) = first.and_then(|p| loads.get_mut(usize::try_from(p).unwrap_or(usize::MAX))) {
                 *load = WHOLE;
@@ -237,7 +236,7 @@ impl Cluster {
                 continue;
             }
             for (at, place) in self.places.iter().enumerate() {
-                // One priority alone keeps its weights to the unit; several are scaled by their loads.
+                // A single priority keeps its exact weights; several are scaled by their loads.
                 let part = match weight(place) {
                     0 => continue,
                     part if one => part,
@@ -256,7 +255,7 @@ impl Cluster {
         self.shed_ppm > 0 && self.runtime.sheds.next_below(WHOLE) < u64::from(self.shed_ppm)
     }
 
-    /// The place and the endpoint of the next try.
+    /// Picks the locality and endpoint for the next attempt.
     pub(crate) fn pick(&self, tried: &Tried, now_ms: u64) -> Result<(usize, Arc<Host>), NoPick> {
         let live = self.live.load();
         if live.total == 0 {
@@ -273,7 +272,8 @@ impl Cluster {
         self.elsewhere(tried, live.fail_open, now_ms)
     }
 
-    /// Another provider, then another endpoint, then any; of those, a place that answers before one that is silent.
+    /// Prefers another provider, then another endpoint, then any. Within each, responsive localities come before silent
+    /// ones.
     fn elsewhere(&self, tried: &Tried, fail_open: bool, now_ms: u64) -> Result<(usize, Arc<Host>), NoPick> {
         let fresh = |h: &Host| (fail_open || !h.is_out()) && !tried.hosts.contains(&h.address);
         let other = |p: &Place| !tried.providers.contains(&p.provider);
@@ -315,7 +315,7 @@ impl Cluster {
         host.in_flight() < self.spec.per_host_max
     }
 
-    /// The less loaded of two that fit; by weight where the hosts have different ones.
+    /// Picks the less loaded of two eligible hosts, or by weight if the hosts' weights differ.
     fn within(&self, place: usize, fits: &dyn Fn(&Host) -> bool) -> Option<Arc<Host>> {
         let hosts = &self.places[place].hosts;
         let fits = |h: &Arc<Host>| fits(h) && self.has_room(h);
@@ -338,14 +338,14 @@ impl Cluster {
                 let many = many as u64;
                 let first = random_below(many);
                 let second = (first + 1 + random_below(many - 1)) % many;
-                // Somebody may have filled up since they were counted.
+                // A host may have reached its limit since the count.
                 let (a, b) = (nth(first)?, nth(second).or_else(|| nth(first))?);
                 Some(Arc::clone(if b.in_flight() < a.in_flight() { b } else { a }))
             }
         }
     }
 
-    /// Shares between regions that are wanted now, in basis points, spill not counted.
+    /// Target shares per region, in basis points, excluding spill.
     pub(crate) fn wanted_bps(&self) -> BTreeMap<String, u32> {
         let first = || self.places.iter().filter(|p| p.priority == 0);
         let total: u64 = first().map(|p| u64::from(p.weight)).sum();
@@ -353,7 +353,8 @@ impl Cluster {
         first().map(|p| (p.region.to_string(), share(p))).collect()
     }
 
-    /// Lets back in whose time is over. Who is out for one class may be out for others: all of them look after it.
+    /// Readmits hosts whose ejection has expired. An ejection may be shared between classes, so every cluster checks
+    /// it.
     pub(crate) fn tick(&self, now_ms: u64) {
         self.places.iter().flat_map(|p| &p.hosts).for_each(|host| host.tick(now_ms));
     }
@@ -363,7 +364,7 @@ impl Cluster {
         self.places.iter().flat_map(|p| &p.hosts).any(|h| h.address == address)
     }
 
-    /// Computes the shares again where who is out has changed since they were computed; says whether it had.
+    /// Recomputes the shares if the set of ejected hosts has changed. Returns whether it had.
     pub(crate) fn refresh_if_stale(&self) -> bool {
         let out = self.out();
         let stale = self.live.load().out != out;

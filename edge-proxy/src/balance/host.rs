@@ -1,7 +1,7 @@
-//! What is remembered of one endpoint: how much is in flight, how it failed, and until when it is out.
+//! Per-endpoint state: requests in flight, consecutive failures and ejection.
 //!
-//! Lives as long as its address stays in the cluster, across every new assignment. Refuses results from a time in which
-//! this whole process stood still: those say nothing about the endpoint.
+//! It persists across assignments while the address stays in the cluster. Results from a period in which this process
+//! stalled are not recorded, since they say nothing about the endpoint.
 
 use crate::load::HostLoad;
 use crate::model::Ejection;
@@ -9,14 +9,14 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// How a try ended, as far as the endpoint is concerned.
+/// Result of an attempt, for outlier detection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// Any answer below 500.
     Good,
-    /// 500, 501, 505 and up: the program's own word.
+    /// 500, 501, 505 and above: an error from the application.
     ServerError,
-    /// 502 to 504, a time-out, or a connection that failed: nobody there.
+    /// 502 to 504, a timeout or a failed connection: the endpoint is unreachable.
     Gateway,
 }
 
@@ -24,17 +24,17 @@ pub(crate) enum Outcome {
 struct Failures {
     server: u32,
     gateway: u32,
-    /// How often in a row it was taken out.
+    /// Number of consecutive ejections.
     times: u32,
     returned_ms: u64,
-    /// Just returned: one more failure is enough.
+    /// Just readmitted: a single failure ejects it again.
     probation: bool,
 }
 
-/// How one address fails, and until when it is out for that.
+/// Failure counts and ejection deadline of one address.
 #[derive(Debug)]
 pub(crate) struct Health {
-    /// 0: in.
+    /// 0 if not ejected.
     out_until_ms: AtomicU64,
     clean: AtomicU32,
     failures: Mutex<Failures>,
@@ -51,11 +51,12 @@ impl Default for Health {
 pub(crate) struct Host {
     pub(crate) address: SocketAddr,
     in_flight: AtomicU32,
-    /// As this class finds it.
+    /// Health as seen by this class.
     own: Health,
-    /// As all classes together find it: one dead endpoint fails three times, not three times per class.
+    /// Health shared by all classes, so a dead endpoint is ejected after three failures in total rather than three per
+    /// class.
     common: Arc<Health>,
-    /// What went there, for the servers' load reports.
+    /// Request counts for load reports.
     pub(crate) load: Arc<HostLoad>,
 }
 
@@ -80,7 +81,7 @@ impl Host {
         self.own.is_out() || self.common.is_out()
     }
 
-    /// Takes note of a result at `now_ms`. True: it is out from now on, and was not before.
+    /// Records a result at `now_ms`. Returns true if it caused an ejection.
     pub(crate) fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
         let was = self.is_out();
         let own = self.own.record(outcome, rules, now_ms);
@@ -88,7 +89,7 @@ impl Host {
         !was && (own || common)
     }
 
-    /// Lets it back in when its time is over.
+    /// Readmits the host once its ejection has expired.
     pub(crate) fn tick(&self, now_ms: u64) {
         self.own.tick(now_ms);
         self.common.tick(now_ms);
@@ -127,7 +128,7 @@ impl Health {
         {
             return false;
         }
-        // Every whole interval that it was back and good takes one off.
+        // Each full interval since readmission reduces the ejection count by one.
         let interval = u64::try_from(rules.interval.as_millis()).unwrap_or(u64::MAX).max(1);
         let forgiven = now_ms.saturating_sub(failures.returned_ms) / interval;
         failures.times = failures.times.saturating_sub(u32::try_from(forgiven).unwrap_or(u32::MAX)) + 1;
@@ -222,7 +223,7 @@ mod tests {
             us.record(Outcome::ServerError, &rules(), 6_000);
             eu.record(Outcome::Good, &rules(), 6_000);
         }
-        assert!(us.is_out() && !eu.is_out(), "its own failures are its own affair");
+        assert!(us.is_out() && !eu.is_out(), "failures of one class do not affect another");
     }
 
     #[test]

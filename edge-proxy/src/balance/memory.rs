@@ -1,8 +1,8 @@
-//! What all classes of an edge learn in common: how each address fails, and whether each place still answers.
+//! Health state shared by all classes of an edge: failures per address, and responsiveness per locality.
 //!
-//! A dead endpoint is dead for every class that it serves: what one class has paid for, no other should pay again. What
-//! only one class fails at (its own data, its own code) stays that class's affair: see [`super::Host`], which keeps both
-//! counts. Owns nothing for longer than some cluster uses it.
+//! A dead endpoint is dead for every class it serves, so only one class should have to discover that. Failures specific
+//! to one class (its data or code) are counted separately; [`super::Host`] keeps both counts. Entries last only while a
+//! cluster uses them.
 
 use super::host::Health;
 use super::pulse::Pulse;
@@ -36,7 +36,7 @@ impl Memory {
     }
 }
 
-/// The same for as long as anybody holds it, else a new one.
+/// Returns the existing value while it is still referenced, or else a new one.
 fn recall<K: Ord, V: Default>(known: &Mutex<BTreeMap<K, Weak<V>>>, key: K) -> Arc<V> {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     let slot = known.entry(key).or_default();

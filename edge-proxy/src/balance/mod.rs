@@ -1,8 +1,7 @@
-//! Which endpoint a try goes to.
+//! Load balancing: locality weights, endpoint selection and outlier ejection.
 //!
-//! Owns weights between places, the choice within one, and who is out for a while. Refuses to widen the set: every
-//! candidate passed the class's permitted countries when the cluster was built, so no retry, spill or fail-open can
-//! reach beyond them.
+//! Candidates are filtered by the class's permitted countries when the cluster is built, so no retry, spill or
+//! fail-open can reach beyond them.
 
 mod cluster;
 mod host;
@@ -18,7 +17,7 @@ pub(crate) use sequence::Sequence;
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 
-/// A number for choices where any will do. Each thread has its own sequence with its own seed.
+/// A fast non-cryptographic random number. Each thread has its own seed.
 pub(crate) fn random() -> u64 {
     thread_local! {
         static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(std::thread::current().id()) | 1);

@@ -1,15 +1,15 @@
-//! Whether a place still answers at all.
+//! Detects a locality that has stopped responding.
 //!
-//! A place that has gone silent (packets dropped, processes stopped) fails a request only after its time-out, and until
-//! then every new one would follow it there. So a place where several requests wait and none has been answered for much
-//! longer than usual is passed over while another permitted place is not so. Nothing is counted against its endpoints,
-//! and the first answer ends it. Refuses to judge by one slow request.
+//! A silent locality (dropped packets, stopped processes) fails a request only at its timeout, and until then new
+//! requests keep going there. So if several requests are waiting and none has had a response for much longer than the
+//! baseline, the locality is skipped while another permitted one is responsive. Nothing is counted against its
+//! endpoints, and the first response clears the condition. One slow request is not enough.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-/// Requests that must wait in vain.
+/// Minimum number of requests waiting for a response.
 const WAITING_MIN: u32 = 3;
-/// So many times the usual time to an answer.
+/// Silence threshold, as a multiple of the baseline response time.
 const TIMES_USUAL: u64 = 8;
 const SILENCE_MS_MIN: u64 = 100;
 const SILENCE_MS_MAX: u64 = 1_000;
@@ -29,7 +29,7 @@ impl Pulse {
         }
     }
 
-    /// The head of an answer came; [`Pulse::end`] follows.
+    /// Records that response headers arrived. [`Pulse::end`] must follow.
     pub(crate) fn answered(&self, began_ms: u64, now_ms: u64) {
         self.progress_ms.store(now_ms, Ordering::Relaxed);
         let took = now_ms.saturating_sub(began_ms).saturating_mul(1_000);
@@ -38,7 +38,7 @@ impl Pulse {
         self.usual_us.store(usual - usual / 16 + took / 16, Ordering::Relaxed);
     }
 
-    /// One waits no longer, for whatever reason.
+    /// Records that a request stopped waiting, for any reason.
     pub(crate) fn end(&self) {
         self.waiting.fetch_sub(1, Ordering::Relaxed);
     }

@@ -1,19 +1,20 @@
-//! An even sequence: of any run of requests each share gets its part, give or take a few requests.
+//! A low-discrepancy sequence: over any run of requests, each share is met to within a few requests.
 //!
-//! The fractional parts of n × (the golden ratio) fill the unit interval more evenly than any random numbers do: a share
-//! of p gets n × p ± O(log n) of n requests, where drawing lots would be off by about √(n × p). It costs one addition.
+//! The fractional parts of n × (the golden ratio) fill the unit interval more evenly than random numbers. A share of p
+//! gets n × p ± O(log n) of n requests, whereas random draws would be off by about √(n × p). Each step costs one
+//! addition.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// 2^64 divided by the golden ratio, made odd.
 const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
 
-/// Shared by all threads, so that the evenness is that of the whole process.
+/// Shared by all threads, so the distribution is even across the whole process.
 #[derive(Debug)]
 pub(crate) struct Sequence(AtomicU64);
 
 impl Sequence {
-    /// Starts anywhere; edges that start together must not walk in step.
+    /// Takes an arbitrary start, so that edges started together are not in lockstep.
     pub(crate) fn starting_at(start: u64) -> Self {
         Self(AtomicU64::new(start))
     }

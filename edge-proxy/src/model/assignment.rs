@@ -1,8 +1,8 @@
-//! An assignment: the places of a class with their weights, the spill rings after them, and the share to shed.
+//! Parses an EDS assignment: a class's weighted localities, its spill rings and the share to shed.
 //!
-//! Owns the order of priorities. Refuses a gap among them, an endpoint that is not an IP address, and any health status
-//! but DRAINING (the control plane sends no other; obeying it in part would be worse than saying so). A draining
-//! endpoint is counted and never becomes a candidate, whatever weight its place has.
+//! Rejects gaps in the priorities, endpoints that are not IP addresses, and unsupported health statuses (the control
+//! plane sends only DRAINING, and an error is better than partial support). Draining endpoints are counted but never
+//! picked, whatever their locality's weight.
 
 use super::{Refused, refused, text};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, address, socket_address};
@@ -14,34 +14,34 @@ use prost::Message;
 use std::net::SocketAddr;
 use tidegate_proto::metadata;
 
-/// One place (a region) in one priority.
+/// One locality (a region) in one priority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Locality {
     /// `aws/us-east-1`
     pub(crate) region: String,
     pub(crate) zone: String,
-    /// `aws`; empty when not told.
+    /// `aws`; empty if not specified.
     pub(crate) provider: String,
-    /// `US`; empty when not told.
+    /// `US`; empty if not specified.
     pub(crate) jurisdiction: String,
     pub(crate) priority: u32,
     pub(crate) weight: u32,
     /// By endpoint; empty where all are equal.
     pub(crate) host_weights: Vec<u32>,
-    /// Those that may be given requests.
+    /// Endpoints that may receive requests.
     pub(crate) endpoints: Vec<SocketAddr>,
-    /// Those that may not: they only end what they have.
+    /// Number of draining endpoints, which only finish their open requests.
     pub(crate) draining: usize,
 }
 
-/// An assignment as it was read; whether each place is permitted is judged with its cluster.
+/// A parsed assignment. Residency is checked when it is combined with its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Assignment {
     /// Sorted by priority, then as sent.
     pub(crate) localities: Vec<Locality>,
     /// Parts per million of requests to refuse.
     pub(crate) shed_ppm: u32,
-    /// Percent, as Envoy means it: 140 keeps a whole weight until 2/7 of the hosts are out.
+    /// Envoy's overprovisioning factor, in percent: 140 keeps the full weight until 2/7 of the hosts are ejected.
     pub(crate) overprovisioning: u32,
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Refused
             Ok(DenominatorType::Million) => 1,
             Err(_) => return refused(format!("assignment `{name}`: the share to drop has an unknown denominator")),
         };
-        // Envoy takes one category; several follow one another.
+        // Envoy accepts only one category. If there are several, apply them in sequence.
         let left = 1_000_000 - shed_ppm;
         let part = u64::from(part.numerator).saturating_mul(per).min(1_000_000);
         shed_ppm += u32::try_from(u64::from(left) * part / 1_000_000).unwrap_or(left);
@@ -98,10 +98,10 @@ fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, Refused> {
         if jurisdiction.is_empty() {
             jurisdiction.clone_from(&said);
         }
-        // Two answers to "where is this" are none.
+        // Conflicting jurisdictions make the location unknown.
         if !said.is_empty() && said != jurisdiction {
             return refused(format!(
-                "assignment `{name}`: endpoint {address} says it stands in {said}, its place {region} in {jurisdiction}"
+                "assignment `{name}`: endpoint {address} is marked as in {said}, but its locality {region} is in {jurisdiction}"
             ));
         }
         if provider.is_empty() {

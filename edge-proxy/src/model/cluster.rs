@@ -1,6 +1,6 @@
-//! A cluster: one residency class of one service, and how to treat its hosts.
+//! Parses a CDS cluster: one residency class of one service, and the settings for its hosts.
 //!
-//! Owns the defaults that Envoy documents for absent fields. Refuses clusters that are not EDS by ADS.
+//! Absent fields get Envoy's documented defaults. Only EDS clusters are accepted.
 
 use super::{Refused, duration, field, refused, text};
 use envoy_types::pb::envoy::config::cluster::v3::{
@@ -14,12 +14,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tidegate_proto::metadata;
 
-/// When a host is taken out for a while.
+/// Outlier ejection settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ejection {
-    /// So many 5xx in a row; `None`: never for that.
+    /// Consecutive 5xx responses that eject a host. `None` disables this.
     pub(crate) consecutive_5xx: Option<u32>,
-    /// So many of 502 to 504 and failures of the connection in a row.
+    /// Consecutive 502 to 504 responses or connection failures that eject a host.
     pub(crate) consecutive_gateway: Option<u32>,
     pub(crate) interval: Duration,
     pub(crate) base: Duration,
@@ -31,7 +31,7 @@ pub(crate) struct Ejection {
 pub(crate) enum Budget {
     /// A share of what is in flight, in percent, and never below a floor.
     Share { percent: f64, floor: u32 },
-    /// A number.
+    /// A fixed limit.
     Fixed(u32),
 }
 
@@ -58,8 +58,8 @@ impl ClusterSpec {
         self.class.split_once('/').map_or(self.class.as_str(), |(service, _)| service)
     }
 
-    /// Whether the law of this class lets an endpoint in `jurisdiction` serve it. An endpoint that does not say where
-    /// it stands is nowhere.
+    /// Whether the class's residency rules permit an endpoint in `jurisdiction`. An endpoint with no jurisdiction
+    /// matches no country.
     pub(crate) fn permits(&self, jurisdiction: &str) -> bool {
         self.permitted.as_ref().is_none_or(|set| set.contains(jurisdiction))
     }
@@ -97,7 +97,7 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, Refused> 
 }
 
 pub(super) fn permitted(name: &str, of: &Cluster) -> Result<Option<BTreeSet<String>>, Refused> {
-    // Silence is not "anywhere": a field that was lost on the way must not open every border.
+    // A missing field must not mean "anywhere", or losing it would permit every country.
     let Some(value) = field(of.metadata.as_ref(), metadata::PERMITTED) else {
         return refused(format!("cluster `{name}`: it does not say where its class is permitted (`*` for anywhere)"));
     };

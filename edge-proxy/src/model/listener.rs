@@ -1,6 +1,6 @@
-//! A listener: an address, and the routes or the TCP cluster behind it.
+//! Parses an LDS listener: an address, and its route configuration or TCP cluster.
 //!
-//! Refuses TLS and filters that it would have to ignore.
+//! Rejects TLS and any filter that the edge does not implement.
 
 use super::assignment::socket_address;
 use super::{Refused, refused, text};
@@ -21,12 +21,12 @@ pub(crate) struct ListenerSpec {
     pub(crate) serves: Serves,
 }
 
-/// What comes in at a listener.
+/// The kind of traffic a listener serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Serves {
-    /// Requests, for the route configuration of this name.
+    /// HTTP requests, using the route configuration of this name.
     Http(String),
-    /// Sessions of a database; those of writers belong to an epoch.
+    /// Database sessions. Writer sessions belong to an epoch.
     Tcp { cluster: String, epoch: Option<u64> },
 }
 

@@ -1,7 +1,7 @@
-//! What the control plane sent, read into the few words that this edge obeys.
+//! Parses and validates xDS resources into the subset that this edge implements.
 //!
-//! Owns validation: everything that is not understood or not permitted is refused with the reason, which becomes the
-//! text of a NACK. Refuses to guess at a field that would change where a request goes.
+//! Anything unsupported or not permitted is rejected with a reason, which becomes the NACK message. Fields that affect
+//! routing are never guessed.
 
 mod assignment;
 mod cluster;
@@ -22,7 +22,7 @@ use envoy_types::pb::google::protobuf::{Value, value::Kind};
 use std::time::Duration;
 use tidegate_proto::metadata;
 
-/// Why a resource is not used: the words of a NACK. What was in use stays in use.
+/// Reason a resource was rejected, used as the NACK message. The previous version stays in use.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Refused(pub(crate) String);

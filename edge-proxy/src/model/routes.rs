@@ -1,8 +1,8 @@
-//! A route configuration as a small interpreter: host, then the first route whose matchers all hold.
+//! Parses and evaluates route configurations: select the virtual host, then the first route whose matchers all pass.
 //!
-//! Owns Envoy's rules of matching as far as the control plane uses them: exact host, then the longest `*.suffix`, then
-//! `*`; routes in their order; a header that is not there satisfies no value matcher, also no inverted one, unless it
-//! counts as empty; each value of a repeated header is looked at by itself. Refuses every other matcher and action.
+//! Implements the Envoy matching rules that the control plane uses: exact host, then the longest `*.suffix`, then `*`;
+//! routes in order. A missing header fails every value matcher, even an inverted one, unless it is treated as empty.
+//! Each value of a repeated header is checked separately. Other matchers and actions are rejected.
 
 use super::{Refused, duration, refused, text};
 use envoy_types::pb::envoy::config::core::v3::{HeaderValueOption, data_source};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_proto::metadata;
 
-/// What failures send a request to another place. Beyond this, only safe methods are ever sent twice.
+/// Failures that trigger a retry. In addition, only safe methods are ever sent twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct RetryOn {
     pub(crate) connect_failure: bool,
@@ -34,17 +34,17 @@ pub(crate) struct RetryOn {
 pub(crate) struct Forward {
     pub(crate) class: String,
     pub(crate) cluster: String,
-    /// Of the whole request; `None`: without end.
+    /// Timeout for the whole request, if any.
     pub(crate) timeout: Option<Duration>,
-    /// Until the head of an answer.
+    /// Timeout for the response headers of one attempt.
     pub(crate) per_try_timeout: Option<Duration>,
     pub(crate) retries: u32,
     pub(crate) retry_on: RetryOn,
-    /// A request may change the protocol to WebSocket. No other change is ever made.
+    /// Whether WebSocket upgrades are allowed. No other upgrade ever is.
     pub(crate) websocket: bool,
 }
 
-/// Answers in the place of a backend.
+/// A response that the edge sends without contacting a backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DirectResponse {
     pub(crate) class: Option<String>,
@@ -93,10 +93,10 @@ struct Route {
     action: Action,
 }
 
-/// What the interpreter asks of a request.
+/// Access to a request's headers, for route matching.
 pub(crate) trait Host {
-    /// Every value of a header, or of `:method`, `:path` and `:authority`. Stops at the first that `holds`; whether any
-    /// did, or `None` when there is no such header.
+    /// Tests each value of a header, or of `:method`, `:path` or `:authority`, stopping at the first match. Returns
+    /// whether any matched, or `None` if the header is absent.
     fn any_value(&self, name: &str, holds: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool>;
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Refuse
                 _ => table.exact.insert(domain.clone(), at).is_some(),
             };
             if twice {
-                return refused(format!("routes `{name}`: domain `{domain}` stands there twice"));
+                return refused(format!("routes `{name}`: domain `{domain}` is listed twice"));
             }
         }
         let routes = host.routes.iter().map(|r| route(r).map_err(|e| in_route(name, &r.name, &e)));
@@ -302,7 +302,7 @@ fn direct_response(
     class: Option<String>,
 ) -> Result<DirectResponse, Refused> {
     let status = u16::try_from(direct.status).ok().filter(|s| (200..600).contains(s));
-    let Some(status) = status else { return refused(format!("{} is no status", direct.status)) };
+    let Some(status) = status else { return refused(format!("{} is not a valid status", direct.status)) };
     let body = match direct.body.as_ref().and_then(|b| b.specifier.as_ref()) {
         None => bytes::Bytes::new(),
         Some(data_source::Specifier::InlineString(text)) => bytes::Bytes::copy_from_slice(text.as_bytes()),
@@ -315,7 +315,7 @@ fn direct_response(
         let fits =
             http::HeaderName::try_from(key.as_str()).is_ok() && http::HeaderValue::try_from(value.as_str()).is_ok();
         if !fits {
-            return refused(format!("`{key}: {value}` is no header"));
+            return refused(format!("`{key}: {value}` is not a valid header"));
         }
     }
     Ok(DirectResponse { class, status, headers, body })

@@ -1,6 +1,6 @@
-//! A cluster for TCP sessions: the members of a database that a route leads to, with their addresses inline.
+//! Parses a TCP cluster: the database members that a route forwards to, with their addresses inline.
 //!
-//! Refuses a member outside the permitted countries, or one that does not say where it stands.
+//! Rejects a member that is outside the permitted countries or has no jurisdiction.
 
 use super::cluster::permitted;
 use super::{Refused, duration, refused, text};
@@ -21,7 +21,7 @@ pub(crate) struct TcpCluster {
     pub(crate) connect_timeout: Duration,
 }
 
-/// None: it is not marked as a cluster for TCP.
+/// Returns `None` if the cluster is not marked as TCP.
 pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>, Refused> {
     let is_tcp = |of: &Cluster| text(of.metadata.as_ref(), metadata::PROTOCOL).as_deref() == Some(metadata::TCP);
     let Some(of) = Cluster::decode(value).ok().filter(is_tcp) else { return Ok(None) };
@@ -39,7 +39,7 @@ pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>
         let country = text(endpoint.metadata.as_ref(), metadata::JURISDICTION);
         let country = country.as_deref().unwrap_or("an unknown place");
         if permitted.as_ref().is_some_and(|set| !set.contains(country)) {
-            return refused(format!("cluster `{name}`: {host}:{port} stands in {country}, where this data may not be"));
+            return refused(format!("cluster `{name}`: {host}:{port} is in {country}, where this data may not be"));
         }
         members.push((host, port));
     }

@@ -1,4 +1,4 @@
-//! One try at one endpoint. Owns everything that must be given back when it ends, however it ends.
+//! One attempt against one endpoint. Its counters and permits are released on drop, however it ends.
 
 use crate::balance::{Cluster, Host, Outcome, Runtime};
 use crate::metrics::PlaceMeters;
@@ -8,7 +8,7 @@ use pingora::protocols::raw_connect::ProxyDigest;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// Leave for one retry under the budget.
+/// One retry reserved from the budget.
 #[derive(Debug)]
 pub(super) struct Permit(Arc<Runtime>);
 
@@ -28,24 +28,24 @@ impl Drop for Permit {
 const GOOD: u8 = 1;
 const FAILED: u8 = 2;
 
-/// A try under way.
+/// An attempt in flight.
 pub(super) struct Attempt {
     pub(super) cluster: Arc<Cluster>,
     pub(super) place: usize,
     pub(super) host: Arc<Host>,
     pub(super) clocks: Clocks,
-    /// The connection, for the clocks.
+    /// The upstream connection, which the timers close on expiry.
     pub(super) connection: Option<Arc<ProxyDigest>>,
     permit: Option<Permit>,
     stream: bool,
     began_ms: u64,
-    /// When the request had been sent on whole.
+    /// When the request was fully sent.
     sent_ms: Option<u64>,
-    /// From then to the head of the answer; none where the one or the other did not come, or this process stood still.
+    /// Time from then to the response headers. `None` if either did not happen, or this process stalled.
     took_ms: Option<u64>,
-    /// No head of an answer yet.
+    /// Still waiting for the response headers.
     waiting: bool,
-    /// Nothing yet, good, or failed; the last word counts.
+    /// Unset, `GOOD` or `FAILED`. The last write wins.
     result: AtomicU8,
 }
 
@@ -89,7 +89,7 @@ impl Attempt {
         &self.cluster.places[self.place].meters
     }
 
-    /// The request has been sent on whole: from now on it is the backend's time that passes.
+    /// Records that the request was fully sent, which starts the backend's response time.
     pub(super) fn sent(&mut self, shared: &Shared) {
         self.sent_ms.get_or_insert_with(|| shared.now_ms());
     }
@@ -108,7 +108,7 @@ impl Attempt {
         self.permit.take()
     }
 
-    /// Tells the endpoint's record how it went, unless this process itself stood still meanwhile.
+    /// Records the outcome for the endpoint. It does not count towards ejection if this process stalled meanwhile.
     pub(super) fn ended(&self, shared: &Shared, outcome: Outcome) {
         self.result.store(if outcome == Outcome::Good { GOOD } else { FAILED }, Ordering::Relaxed);
         if let (Outcome::Good, Some(took_ms)) = (outcome, self.took_ms) {
@@ -122,7 +122,7 @@ impl Attempt {
         self.meters().ejected();
         let place = &self.cluster.places[self.place];
         let (class, region, endpoint) = (&self.cluster.spec.class, &place.region, self.host.address);
-        tracing::warn!(%class, %region, %endpoint, "taken out for a while: it failed several times in a row");
+        tracing::warn!(%class, %region, %endpoint, "endpoint ejected after consecutive failures");
         self.meters().set_out(place.hosts.iter().filter(|h| h.is_out()).count());
         self.cluster.refresh();
         shared.went_out(endpoint);

@@ -1,7 +1,6 @@
-//! The way of one request through Pingora's hooks.
+//! Request handling, as Pingora hooks. Holds only per-request state.
 //!
-//! Owns nothing that outlives a request. Refuses to send a request where its class's table does not lead, and to send
-//! it twice where that could be executed twice.
+//! A request goes only to endpoints of its class's cluster, and is never sent twice if that could execute it twice.
 
 mod attempt;
 mod request;
@@ -27,14 +26,14 @@ use std::time::Duration;
 use tidegate_proto::refusal;
 use tokio::time::Instant;
 
-/// Goes with answers that another moment may change.
+/// Added to responses for temporary failures.
 const RETRY_AFTER: (&str, &str) = ("retry-after", refusal::RETRY_AFTER_SECONDS);
 /// How long an unused connection to a backend is kept.
 const IDLE: Duration = Duration::from_secs(30);
-/// How long a backend may take nothing of what is sent to it, on a route without any time.
+/// Write timeout towards a backend, on a route without any timeout.
 const WRITE_MAX: Duration = Duration::from_secs(60);
 
-/// The edge as one listener sees it.
+/// The HTTP proxy behind one listener.
 #[derive(Debug)]
 pub(crate) struct Edge {
     pub(crate) shared: Arc<Shared>,
@@ -42,7 +41,7 @@ pub(crate) struct Edge {
     pub(crate) routes: Arc<ArcSwap<String>>,
 }
 
-/// A cluster's count of requests under way; ends with the request.
+/// Counts a request as in flight in its cluster until dropped.
 #[derive(Debug)]
 struct Admitted(Arc<Cluster>);
 
@@ -52,33 +51,33 @@ impl Drop for Admitted {
     }
 }
 
-/// What is kept for one request.
+/// Per-request state.
 #[derive(Debug, Default)]
 pub(crate) struct Ctx {
     forward: Option<Arc<Forward>>,
-    /// For metrics; `-` when none was told.
+    /// Class label for metrics; shown as `-` if there is none.
     class: Option<String>,
     admitted: Option<Admitted>,
     tried: Tried,
     retries: u32,
-    /// Leave for the next try, if that is a retry.
+    /// Budget reserved for the next attempt, if that is a retry.
     permit: Option<Permit>,
-    /// A kept connection turned out to be closed: that was tried again without counting, once.
+    /// The one uncounted retry for a pooled connection found closed has been used.
     stale_used: bool,
     attempt: Option<Attempt>,
     deadline: Option<Instant>,
     body_sent: bool,
     answering: bool,
-    /// The answer that came is not passed on: another try follows.
+    /// The response is discarded because another attempt follows.
     again: bool,
-    /// What to answer when nothing else follows.
+    /// Status and body to return if no further attempt follows.
     verdict: Option<(u16, &'static str)>,
-    /// Why the edge itself refuses, where it does.
+    /// The edge's own reason for refusing the request, if any.
     refusal: Option<&'static str>,
 }
 
 impl Edge {
-    /// The cluster of a request as it is now: a retry must see the newest law and the newest split.
+    /// The request's current cluster. A retry must use the latest residency rules and split.
     fn cluster(&self, forward: &Forward) -> Option<Arc<Cluster>> {
         self.shared.table.load().clusters.get(&forward.cluster).map(|slot| slot.load_full())
     }
@@ -122,7 +121,7 @@ impl Edge {
         if cluster.sheds() {
             cluster.runtime.dropped.fetch_add(1, Ordering::Relaxed);
             self.shared.metrics.shed.with_label_values(&[&forward.class]).inc();
-            let body = "503: shed, for what is left cannot hold everything. Try again in 5 seconds.\n".to_owned();
+            let body = "503: shed because the remaining capacity is insufficient. Try again in 5 seconds.\n".to_owned();
             return self.refused(session, ctx, 503, "shed", body).await;
         }
         let before = cluster.runtime.requests.fetch_add(1, Ordering::Relaxed);
@@ -138,7 +137,7 @@ impl Edge {
         Ok(false)
     }
 
-    /// Takes note of a failed try, and says whether another one follows.
+    /// Records a failed attempt and returns whether to retry.
     fn failed(&self, session: &Session, ctx: &mut Ctx, failure: Failure, reached: bool) -> bool {
         let (Some(forward), Some(attempt)) = (ctx.forward.clone(), &ctx.attempt) else { return false };
         let outcome = match failure {
@@ -175,7 +174,7 @@ impl Edge {
         failure: Failure,
         reached: bool,
     ) -> bool {
-        // What was read of the body can be sent again only if all of it was kept.
+        // The body can be resent only if all of it was buffered.
         let truncated = reached && session.as_ref().retry_buffer_truncated();
         if !retry::may_retry(&session.req_header().method, forward.retry_on, failure) || truncated {
             return false;
@@ -219,7 +218,7 @@ impl Edge {
     }
 }
 
-/// Answers in the place of a backend.
+/// Sends a local response.
 async fn answer(session: &mut Session, status: u16, headers: &[(&str, &str)], body: Bytes) -> Result<()> {
     let mut head = ResponseHeader::build(status, Some(headers.len() + 3))?;
     for (key, value) in headers {
@@ -317,13 +316,14 @@ impl ProxyHttp for Edge {
     ) -> Result<()> {
         if let Some(attempt) = &mut ctx.attempt {
             attempt.connection = digest.and_then(|d| d.proxy_digest.clone());
-            // The clocks start when a request is sent whole. Until then a backend that has stopped reading is found by this.
+            // The timers start once the request is fully sent. Until then, a write timeout detects a backend that has
+            // stopped reading.
             let time = ctx.forward.as_ref().and_then(|f| f.per_try_timeout.or(f.timeout)).unwrap_or(WRITE_MAX);
             if let Some(Err(error)) = attempt.connection.as_deref().map(|c| upstream::bound_writes(c, time)) {
                 tracing::debug!(%error, "the connection has no bound on its writes");
             }
         }
-        // With a body, the clocks start when all of it has been sent on.
+        // With a body, the timers start once all of it has been sent.
         if session.as_mut().is_body_empty() || ctx.body_sent {
             self.begin_clocks(ctx);
         }
@@ -437,7 +437,7 @@ impl ProxyHttp for Edge {
             return e;
         }
         let timed_out = late.is_some() || upstream::timed_out(&e);
-        // A kept connection that the backend had closed says nothing about the backend; a new one will tell.
+        // A pooled connection that the backend had closed says nothing about its health, so retry on a new one.
         let safe = retry::is_safe(&session.req_header().method) && !session.as_ref().retry_buffer_truncated();
         if reused && !timed_out && safe && !std::mem::replace(&mut ctx.stale_used, true) {
             ctx.permit = ctx.attempt.take().and_then(Attempt::give_permit);

@@ -1,7 +1,7 @@
-//! What a request may look like, and how it is passed on.
+//! Request validation and header handling.
 //!
-//! Owns hygiene: framing that two parsers could read differently is refused; headers that only the inside may set are
-//! taken away. Matching looks at the request as the client sent it, with the path in its normal form.
+//! Ambiguous framing is rejected, and internal headers are stripped. Route matching sees the request as the client sent
+//! it, with a normalised path.
 
 use crate::balance::random;
 use crate::model::Host;
@@ -11,14 +11,14 @@ use pingora::http::RequestHeader;
 use pingora::protocols::http::ServerSession;
 use pingora::proxy::Session;
 
-/// Why a request cannot be passed on without two readings of it.
+/// Returns the reason if the request is ambiguous and must not be forwarded.
 pub(super) fn unclean(session: &Session) -> Option<&'static str> {
     let head = session.req_header();
     if head.headers.contains_key(header::TRANSFER_ENCODING)
         && let ServerSession::H1(raw) = session.as_downstream()
         && names_content_length(&raw.get_headers_raw_bytes())
     {
-        // The parser has dropped the length by now; what stood on the wire decides.
+        // The parser has already dropped Content-Length, so check the raw headers.
         return Some("a request has Content-Length or Transfer-Encoding, not both");
     }
     if head.headers.get_all(header::HOST).iter().count() > 1 {
@@ -36,7 +36,7 @@ fn names_content_length(raw: &[u8]) -> bool {
     })
 }
 
-/// The host that the client asked for; empty when it did not say.
+/// The host that the client requested, or empty if it gave none.
 pub(super) fn host(head: &RequestHeader) -> String {
     let from_uri = || head.uri.authority().map(|a| a.as_str().to_owned());
     let named = head.headers.get(header::HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
@@ -81,7 +81,7 @@ pub(super) fn normalise_path(head: &mut RequestHeader) -> std::result::Result<()
     Ok(())
 }
 
-/// `None`: it is in its normal form.
+/// Returns `None` if the path is already normalised.
 fn normal_path(path: &str) -> std::result::Result<Option<String>, AboveRoot> {
     fn dots(segment: &str) -> Option<usize> {
         let plain = segment.replace("%2e", ".").replace("%2E", ".");
@@ -108,8 +108,8 @@ fn normal_path(path: &str) -> std::result::Result<Option<String>, AboveRoot> {
     Ok(Some(format!("/{}", kept.join("/"))))
 }
 
-/// The protocol that a request asks to change to. As Envoy does, a wish for HTTP/2 is passed over, and so is one that the
-/// `Connection` header does not repeat: such a request goes on as it is.
+/// The protocol that a request wants to upgrade to. Like Envoy, ignores an upgrade to HTTP/2 or one not listed in the
+/// `Connection` header, and forwards such a request as a normal one.
 pub(super) fn settle_upgrade(head: &mut RequestHeader) -> Option<String> {
     let wanted = head.headers.get(header::UPGRADE).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned())?;
     let mut options = head.headers.get_all(header::CONNECTION).iter().filter_map(|v| v.to_str().ok());
@@ -122,7 +122,7 @@ pub(super) fn settle_upgrade(head: &mut RequestHeader) -> Option<String> {
     None
 }
 
-/// Takes away what only the inside may say, and adds who asked.
+/// Strips internal headers and adds forwarding headers.
 pub(super) fn tidy(session: &Session, upstream: &mut RequestHeader) -> Result<()> {
     let inner = |n: &&HeaderName| n.as_str().starts_with("x-tidegate-") || n.as_str().starts_with("x-envoy-");
     let inside: Vec<HeaderName> = upstream.headers.keys().filter(inner).cloned().collect();

@@ -1,4 +1,4 @@
-//! What the control plane says, and what of it an edge takes.
+//! How an edge accepts and rejects control-plane responses.
 
 use crate::resources::{self as of, at};
 use crate::support::*;
@@ -9,14 +9,14 @@ use tokio::net::TcpListener;
 const OPEN: &str = "payroll/open";
 const CLAIM_OPEN: (&str, &str) = ("x-residency-class", "open");
 
-/// The text of the refusal that stands.
+/// The message of the unresolved NACK, if any.
 pub(crate) fn refusal(server: &Server) -> Option<String> {
     let nodes = server.engine.nodes();
     nodes.iter().flat_map(|n| &n.types).find_map(|t| t.nacked.as_ref().map(|n| n.message.clone()))
 }
 
-/// Two classes are moved by one response, one of them where it may not go: the other moves all the same, and once the
-/// first is mended the server counts everything as taken.
+/// One response moves two classes, one of them to a forbidden country. The other still moves, and once the first is
+/// fixed the server sees everything as ACKed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_assignment_keeps_no_other_class_from_its_new_place() {
     let (a, b) = (Backend::start(Does::Answer).await, Backend::start(Does::Answer).await);
@@ -64,7 +64,7 @@ async fn a_listener_whose_port_is_taken_listens_when_it_is_free() {
     let state = tempfile::tempdir().unwrap();
     let args = Args { listen_overrides: vec![("public".into(), taken)], ..args(server.address, state.path()) };
     let edge = Edge::start(&args).await.unwrap();
-    until("it says what it cannot have", || async {
+    until("the bind error is reported", || async {
         dump(&edge).await["unbound"][0]
             .as_str()
             .is_some_and(|why| why.starts_with(&format!("listener `public` cannot be bound to {taken}: ")))
@@ -78,11 +78,11 @@ async fn a_listener_whose_port_is_taken_listens_when_it_is_free() {
     drop(squatter);
     until("it listens", || async { edge.listeners().get("public") == Some(&taken) }).await;
     assert_eq!(get_eu(&edge).await.status, 200);
-    until("nothing is left to say", || async { metric(&edge, &["listeners_unbound "]).await == 0 }).await;
+    until("the bind error is cleared", || async { metric(&edge, &["listeners_unbound "]).await == 0 }).await;
     assert_eq!(dump(&edge).await["unbound"].as_array().map(Vec::len), Some(0));
 }
 
-/// Nothing changed while the edge was away: the server says so, and the state counts as good from then on.
+/// Nothing changed while the edge was down. The server confirms that, and the saved state's timestamp is refreshed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_has_nothing_new_confirms_the_state_from_disk() {
     let a = Backend::start(Does::Answer).await;
@@ -98,10 +98,10 @@ async fn a_server_that_has_nothing_new_confirms_the_state_from_disk() {
     until("the server confirms", || async { dump(&second).await["booted_from_disk"] == false }).await;
     assert_eq!(metric(&second, &["booted_from_disk "]).await, 0);
     assert_eq!(metric(&second, &["ads_updates_total", "\"EDS\""]).await, 0, "nothing was sent again");
-    until("the state on disk is as good as now", || async { std::fs::read(&file).unwrap() != before }).await;
+    until("the state on disk is rewritten", || async { std::fs::read(&file).unwrap() != before }).await;
 }
 
-/// A second server whose store is older takes nothing back; unless an operator says that it may.
+/// A server with an older store cannot roll the edge back, unless an operator allows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_generation_is_refused_unless_that_is_wanted() {
     let (a, b) = (Backend::start(Does::Answer).await, Backend::start(Does::Answer).await);
@@ -116,12 +116,12 @@ async fn an_older_generation_is_refused_unless_that_is_wanted() {
     let edge = Edge::start(&both).await.unwrap();
     until("the edge listens", || async { edge.listeners().contains_key("public") }).await;
     assert_eq!(get_eu(&edge).await.status, 200);
-    // Until now it had nothing to serve: with whichever server the edge began, it is at the newer one.
+    // The older server had nothing to serve until now, so the edge is on the newer one whichever it tried first.
     older.publish();
     newer.engine.shutdown(Duration::ZERO);
     until("the older server is refused", || async { metric(&edge, &["older_generation_refused_total"]).await >= 1 })
         .await;
-    until("and hears why", || async {
+    until("the older server gets the reason", || async {
         refusal(&older).is_some_and(|w| w.starts_with("generation 1 is older than 2, which this edge holds"))
     })
     .await;
@@ -129,12 +129,12 @@ async fn an_older_generation_is_refused_unless_that_is_wanted() {
         assert_eq!(get_eu(&edge).await.status, 200);
     }
     assert_eq!((a.count(), b.count()), (21, 0));
-    // It catches up: from then on it is as good as any.
+    // Once it catches up, it is accepted like any other.
     older.publish();
     until("its state is taken", || async { get_eu(&edge).await.body.starts_with(&b.address.to_string()) }).await;
     assert!(edge.shutdown(Duration::from_secs(5)).await);
 
-    // The store is restored from a backup: what is held on disk is newer, and the operator means it.
+    // The store is deliberately restored from a backup, so the state on disk is newer.
     let restored = Server::start().await;
     restored.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
     restored.publish();

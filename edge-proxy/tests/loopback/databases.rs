@@ -26,7 +26,7 @@ fn route(server: &Server, name: &str, epoch: Option<u64>, members: &[(SocketAddr
     server.set(name, &of::tcp_listener(name, &cluster, epoch));
 }
 
-/// An edge that leads both writers, under epoch 2, and readers to `to`.
+/// Starts an edge that routes both writers (epoch 2) and readers to `to`.
 async fn start(to: SocketAddr) -> (Server, Edge, tempfile::TempDir) {
     let (server, state) = (Server::start().await, tempfile::tempdir().unwrap());
     server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[to])]);
@@ -38,7 +38,7 @@ async fn start(to: SocketAddr) -> (Server, Edge, tempfile::TempDir) {
     (server, edge, state)
 }
 
-/// Both ends of a session that has carried a byte each way: the client's, the member's.
+/// Opens a session and sends a byte each way. Returns the client's end and the member's end.
 async fn session(edge: &Edge, route: &str, door: &TcpListener) -> (TcpStream, TcpStream) {
     let mut client = TcpStream::connect(edge.listeners()[route]).await.unwrap();
     let mut member = timeout(SOON, door.accept()).await.expect("the route leads to this member").unwrap().0;
@@ -57,7 +57,7 @@ async fn writers_are_reset_by_the_time_of_the_ack_and_readers_stay() {
     let (door, a) = member().await;
     let (server, edge, _state) = start(a).await;
     let mut reader = session(&edge, READER, &door).await;
-    // Also where the same member is primary again: a session belongs to one epoch.
+    // Even if the same member is primary again, because a session belongs to one epoch.
     for (epoch, primary) in [(3, vec![(a, "DE")]), (4, Vec::new())] {
         let (client, member) = session(&edge, WRITER, &door).await;
         route(&server, WRITER, Some(epoch), &primary);
@@ -69,7 +69,7 @@ async fn writers_are_reset_by_the_time_of_the_ack_and_readers_stay() {
     }
     carries(&mut reader.0, &mut reader.1).await;
     let mut late = TcpStream::connect(edge.listeners()[WRITER]).await.unwrap();
-    assert!(timeout(SOON, late.read_u8()).await.expect("a closed route closes what comes").is_err());
+    assert!(timeout(SOON, late.read_u8()).await.expect("a route without members closes new connections").is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -90,7 +90,7 @@ async fn the_disk_gives_readers_their_route_and_writers_none() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_epoch_and_a_member_abroad_are_refused() {
     let ((door, a), (_other, b)) = (member().await, member().await);
-    let cases = [(WRITER, Some(1), "DE", "epoch 1 is older than 2"), (READER, None, "US", "stands in US")];
+    let cases = [(WRITER, Some(1), "DE", "epoch 1 is older than 2"), (READER, None, "US", "is in US")];
     for (name, epoch, country, words) in cases {
         let (server, edge, _state) = start(a).await;
         route(&server, name, epoch, &[(b, country)]);

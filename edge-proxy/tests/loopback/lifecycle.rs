@@ -1,4 +1,4 @@
-//! Servers that go, states on disk, listeners that move, and the end of an edge.
+//! Server loss, state on disk, listener changes and shutdown.
 
 use crate::resources::{self as of, at};
 use crate::support::*;
@@ -106,14 +106,14 @@ async fn an_endpoint_in_the_wrong_country_is_refused_and_the_last_good_stays() {
         nacks.next().map(|n| n.message.clone()).unwrap_or_default()
     };
     until("the refusal reaches the server", || async { !refused().is_empty() }).await;
-    assert!(refused().contains("stands in BE; class `payroll/eu` is permitted in DE, NL only"), "{}", refused());
+    assert!(refused().contains("is in BE; class `payroll/eu` is permitted in DE, NL only"), "{}", refused());
     for _ in 0..50 {
         assert_eq!(get_eu(&edge).await.status, 200);
     }
     assert_eq!((a.count(), b.count()), (50, 0));
     assert!(dump(&edge).await["last_refusal"].as_str().unwrap().contains("BE"));
 
-    // A narrower law takes effect at once, with the endpoints that are there.
+    // A narrower permitted set applies immediately to the existing endpoints.
     server.set(EU, &of::assignment(EU, &one(&a), 0));
     server.set(EU, &of::cluster(EU, &["NL"]));
     server.publish();
@@ -133,7 +133,7 @@ async fn listeners_come_and_go() {
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
     let old = public(&edge);
-    // Port 0: the system chooses, and the edge says where.
+    // Port 0: the OS picks a port, and the edge reports it.
     server.set("other", &of::listener("other", "127.0.0.1:0".parse().unwrap()));
     server.set("other", &of::routes("other", &[EU], &[], of::TIMES));
     server.publish_and_wait().await;
@@ -149,7 +149,7 @@ async fn listeners_come_and_go() {
     assert_eq!(get(edge.listeners()["other"], "/x", &[CLAIM]).await.status, 200);
 }
 
-/// The program itself, as it is shipped.
+/// The edge binary, run as a child process.
 struct Program {
     child: tokio::process::Child,
     public: SocketAddr,
@@ -217,7 +217,7 @@ async fn a_process_that_stood_still_blames_nobody() {
     }
     until("all are under way", || async { a.count() + b.count() == 16 }).await;
     signal(&edge.child, Signal::SIGSTOP);
-    // Longer than the time of a try: every clock has run out when it wakes. The stall is what is tested.
+    // Longer than the per-try timeout, so every timer has expired when it resumes. The stall itself is under test.
     tokio::time::sleep(Duration::from_millis(1_200)).await;
     signal(&edge.child, Signal::SIGCONT);
     assert!(requests.join_all().await.iter().all(|s| *s == 200));
@@ -284,7 +284,7 @@ async fn load_is_reported_and_a_drained_place_until_its_last_stream_ends() {
     let stream = tokio::spawn(async move { get(to, "/stream", &[CLAIM]).await });
     until("the stream is reported", || async { aws().open == 1 }).await;
 
-    // Drained: listed last, without a weight. Then out of the table altogether.
+    // First drained (listed last, without a weight), then removed from the table.
     let carries = at("azure/westeurope", "NL", 10_000, &[b.address]);
     let drained = of::At { priority: 1, ..at("aws/eu-central-1", "DE", 0, &[a.address]) };
     for places in [vec![carries.clone(), drained], vec![carries]] {
@@ -292,7 +292,7 @@ async fn load_is_reported_and_a_drained_place_until_its_last_stream_ends() {
         server.publish_and_wait().await;
         let before = server.loads.of("azure/westeurope").issued;
         assert_eq!(get_eu(&edge).await.status, 200);
-        until("the other one carries", || async { server.loads.of("azure/westeurope").issued > before }).await;
+        until("the other region gets traffic", || async { server.loads.of("azure/westeurope").issued > before }).await;
         assert_eq!((aws().issued, aws().open), (10, 1), "nothing new, and the stream is still seen");
     }
     assert_eq!(a.count(), 10);
@@ -308,7 +308,7 @@ async fn load_is_reported_and_a_drained_place_until_its_last_stream_ends() {
     until("what was shed is reported", || async { server.loads.dropped() == 1 }).await;
 }
 
-/// Whoever is connected when the end is asked for is served, though nobody has accepted the connection yet.
+/// Clients already connected at SIGTERM are served, even if their connections were not yet accepted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_resets_nobody_in_the_queue() {
     let a = Backend::start(Does::Answer).await;
@@ -317,7 +317,7 @@ async fn sigterm_resets_nobody_in_the_queue() {
     server.publish();
     let state = tempfile::tempdir().unwrap();
     let Program { mut child, public: to, .. } = Program::start(&server, state.path()).await;
-    // Stopped, it accepts nothing: the connections stand in the queue of its socket, their requests in their buffers.
+    // While stopped it accepts nothing: connections wait in the accept queue, with their requests buffered.
     signal(&child, Signal::SIGSTOP);
     let mut clients = Vec::new();
     for _ in 0..100 {
@@ -336,9 +336,9 @@ async fn sigterm_resets_nobody_in_the_queue() {
     assert!(tokio::time::timeout(SOON, child.wait()).await.expect("it exits").unwrap().success());
 }
 
-/// With a shared port a restart has no moment in which nobody listens. One connection may be lost all the same: where its
-/// handshake ends between the last look into the old queue and the closing of the socket, the kernel resets it, unless
-/// `net.ipv4.tcp_migrate_req` is set (ip-sysctl of the Linux documentation).
+/// With a shared port, something is listening throughout a restart. One connection may still be lost: if its handshake
+/// completes between the last accept and closing the old socket, Linux resets it unless `net.ipv4.tcp_migrate_req` is
+/// set (see ip-sysctl in the Linux documentation).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_on_a_shared_port_takes_over_without_a_refusal() {
     let a = Backend::start(Does::Answer).await;
@@ -378,7 +378,7 @@ async fn a_successor_on_a_shared_port_takes_over_without_a_refusal() {
     assert!(answered > 0 && lost <= 1 && served.contains("tidegate_edge_requests_total"), "{answered} {lost}");
 }
 
-/// A restart costs no more than a start, whatever the old process still has open.
+/// A restart is as fast as a start, whatever the old process still has open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_serves_while_its_predecessor_ends_its_streams() {
     let a = Backend::start(Does::Answer).await;
@@ -387,7 +387,7 @@ async fn a_successor_serves_while_its_predecessor_ends_its_streams() {
     server.publish();
     let state = tempfile::tempdir().unwrap();
     let Program { child: mut idle, public: to, admin } = Program::start(&server, state.path()).await;
-    // With kept connections alone, the end comes at once.
+    // With only idle keep-alive connections, it exits immediately.
     let mut kept = connect(to).await;
     assert_eq!(over(&mut kept, "GET", "/x", &[CLAIM], "").await.status, 200);
     let began = std::time::Instant::now();
@@ -398,7 +398,7 @@ async fn a_successor_serves_while_its_predecessor_ends_its_streams() {
     let Program { child: mut old, .. } = Program::start_at(&server, state.path(), to, admin).await;
     a.now_does(Does::Hang);
     let stream = tokio::spawn(async move { get(to, "/stream", &[CLAIM]).await });
-    until("the stream stands", || async { a.count() == 2 }).await;
+    until("the stream is open", || async { a.count() == 2 }).await;
     a.now_does(Does::Answer);
     let began_again = std::time::Instant::now();
     signal(&old, Signal::SIGTERM);

@@ -1,4 +1,4 @@
-//! What a request meets when nothing is wrong.
+//! Request handling when all backends are healthy.
 
 use crate::resources::{self as of, at};
 use crate::support::*;
@@ -26,7 +26,7 @@ async fn the_split_is_kept_to_the_request_and_a_reweight_loses_none() {
     let places = &dumped["clusters"][EU]["places"];
     assert_eq!((places[0]["wanted_bps"].as_u64(), places[0]["picked"].as_u64()), (Some(7_000), Some(a.count())));
 
-    // Forty reweights while eight clients ask as fast as they can.
+    // Forty reweights while eight clients send requests as fast as they can.
     let stop = Arc::new(AtomicBool::new(false));
     let mut clients = tokio::task::JoinSet::new();
     for _ in 0..8 {
@@ -83,7 +83,7 @@ async fn classes_hosts_and_refusals_are_told_apart() {
     expect(&[class("us")], 451, "jurisdiction").await;
     expect(&[], 451, "no-class").await;
     expect(&[class("nobody")], 451, "no-class").await;
-    // Two claims are none, in either order and in one value.
+    // Claiming two classes counts as claiming none, in either order or within one value.
     expect(&[class("eu"), class("us")], 451, "no-class").await;
     expect(&[class("us"), class("eu")], 451, "no-class").await;
     expect(&[class("eu,us")], 451, "no-class").await;
@@ -121,7 +121,7 @@ async fn requests_are_passed_on_clean_and_two_framings_are_refused() {
     assert_eq!((a.count(), a.posts.load(Ordering::SeqCst)), (0, 1));
 }
 
-/// Speaks the change of protocol, and then gives back what it is sent.
+/// A backend that accepts a WebSocket upgrade and then echoes its input.
 async fn echo() -> std::net::SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -149,7 +149,7 @@ async fn until_blank(from: &mut TcpStream) -> String {
     String::from_utf8(head).unwrap()
 }
 
-/// Whether what is said comes back; `false` where the tunnel ended instead.
+/// Whether the data is echoed back. False if the tunnel closed instead.
 async fn echoes(through: &mut TcpStream, word: &[u8; 5]) -> bool {
     let mut back = [0; 5];
     let said = through.write_all(word).await.is_ok();
@@ -175,8 +175,8 @@ async fn a_websocket_opens_on_a_route_without_a_time_and_nowhere_else() {
         let head = until_blank(&mut client).await;
         (client, head)
     };
-    // Pingora 0.9.1 takes the end of the empty request for the end of the tunnel where the 101 came first: about one time
-    // in thirty on loopback, where a backend answers within microseconds. A client connects again.
+    // Pingora 0.9.1 mistakes the end of the empty request for the end of the tunnel if the 101 arrives first. That
+    // happens about once in thirty on loopback, where a backend responds within microseconds, so reconnect.
     let mut opened = false;
     for _ in 0..10 {
         let (mut open, head) = ask("/stream", "websocket").await;

@@ -1,4 +1,4 @@
-//! Resources as the control plane's translation makes them, by hand: what an edge must be able to read.
+//! Hand-built xDS resources in the form that the control plane generates.
 
 use envoy_types::pb::envoy::config::cluster::v3::{
     CircuitBreakers, Cluster, OutlierDetection,
@@ -66,7 +66,7 @@ fn socket(of: SocketAddr) -> Option<Address> {
     Some(Address { address: Some(address::Address::SocketAddress(socket)) })
 }
 
-/// A cluster of a class; `*`: anywhere; no country: it does not say.
+/// A class's cluster. `*` permits any country; an empty list omits the field.
 pub(crate) fn cluster(name: &str, permitted: &[&str]) -> Cluster {
     let mut fields = vec![(metadata::CLASS, text(name))];
     if !permitted.is_empty() {
@@ -190,7 +190,7 @@ pub(crate) fn listener(name: &str, address: SocketAddr) -> Listener {
     }
 }
 
-/// How the routes of one class behave.
+/// Timeouts and retries of one class's routes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Times {
     pub(crate) timeout_ms: u64,
@@ -285,8 +285,8 @@ pub(crate) fn refusal(class: Option<&str>, select: Vec<HeaderMatcher>, status: u
     }
 }
 
-/// Routes of one service at `payroll.example`: `served` classes are routed, `elsewhere` ones answer 451, and what claims
-/// none of them, or two, has no class.
+/// Routes of one service at `payroll.example`. `served` classes are routed and `elsewhere` ones get 451. A request that
+/// claims none, or two, has no class.
 pub(crate) fn routes(name: &str, served: &[&str], elsewhere: &[&str], times: Times) -> RouteConfiguration {
     let classes: Vec<&str> = served.iter().chain(elsewhere).copied().collect();
     let mut routes = Vec::new();

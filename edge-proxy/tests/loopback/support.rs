@@ -27,11 +27,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_stream::wrappers::TcpListenerStream;
 
-/// How long a test waits for what must come.
+/// Timeout for an expected event.
 pub(crate) const SOON: Duration = Duration::from_secs(10);
 pub(crate) const EU: &str = "payroll/eu";
 
-/// Waits until `holds`, and says what was waited for if it never does.
+/// Waits until `holds` returns true. Panics with `what` on timeout.
 pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
     let waiting = async {
         while !holds().await {
@@ -41,7 +41,7 @@ pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl 
     assert!(timeout(SOON, waiting).await.is_ok(), "never happened: {what}");
 }
 
-/// What a backend does with a request.
+/// How a backend handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Does {
     Answer,
@@ -78,7 +78,7 @@ impl Backend {
         let (gets, posts, does) = (Arc::clone(&backend.gets), Arc::clone(&backend.posts), Arc::clone(&backend.does));
         let headers = Arc::clone(&backend.last_headers);
         let accept = async move {
-            // Aborting this task ends its connections too: a killed process.
+            // Aborting this task also closes its connections, like a killed process.
             let mut connections = JoinSet::new();
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
@@ -108,7 +108,7 @@ impl Backend {
         *self.does.lock().unwrap() = does;
     }
 
-    /// The listening socket and every connection go.
+    /// Closes the listening socket and every connection.
     pub(crate) fn kill(&self) {
         self.task.abort();
     }
@@ -147,15 +147,15 @@ async fn serve(
 #[derive(Default)]
 pub(crate) struct Loads(Mutex<(BTreeMap<String, Told>, u64)>);
 
-/// What was told of one region.
+/// Summed load reports for one region.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(crate) issued: u64,
     pub(crate) successful: u64,
     pub(crate) errors: u64,
-    /// As in the newest row.
+    /// Requests in flight in the latest report.
     pub(crate) open: u64,
-    /// Good answers with a time, and these times together.
+    /// Number of timed successful responses, and their total time.
     pub(crate) timed: u64,
     pub(crate) took_ms: u64,
 }
@@ -264,7 +264,7 @@ impl Server {
         .await;
     }
 
-    /// The usual fleet: class eu, permitted in DE and NL, over these places.
+    /// The default fleet: class eu, permitted in DE and NL, across these localities.
     pub(crate) fn payroll(&self, places: &[of::At]) {
         self.set(EU, &of::cluster(EU, &["DE", "NL"]));
         self.set(EU, &of::assignment(EU, places, 0));
@@ -327,7 +327,7 @@ pub(crate) async fn send(to: SocketAddr, method: &str, path: &str, headers: &[(&
 
 pub(crate) type Sender = hyper::client::conn::http1::SendRequest<Full<Bytes>>;
 
-/// A kept connection.
+/// Opens a keep-alive connection.
 pub(crate) async fn connect(to: SocketAddr) -> Sender {
     let socket = TcpStream::connect(to).await.unwrap();
     let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await.unwrap();

@@ -1,4 +1,4 @@
-//! Backends that fail in each of the ways that matter.
+//! Request handling when backends fail in various ways.
 
 use crate::resources::{self as of, At, at};
 use crate::support::*;
@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Two places of equal weight, of two providers, and an edge before them.
+/// Two equally weighted localities at different providers, behind one edge.
 async fn two(first: Does) -> (Backend, Backend, Server, tempfile::TempDir, edge_proxy::Edge) {
     let (a, b) = (Backend::start(first).await, Backend::start(Does::Answer).await);
     let server = Server::start().await;
@@ -33,7 +33,7 @@ async fn a_killed_backend_costs_no_get_and_is_soon_left_alone() {
     assert_eq!(b.count() + a.count(), 120, "each request was answered once");
     assert!(metric(&edge, &["ejections_total", "aws/eu-central-1"]).await >= 1);
     let retries = metric(&edge, &["retries_total"]).await;
-    assert!((1..=6).contains(&retries), "{retries} retries: three failures take an endpoint out");
+    assert!((1..=6).contains(&retries), "{retries} retries: three failures eject an endpoint");
     assert_eq!(metric(&edge, &["ejected_endpoints", "aws/eu-central-1"]).await, 1);
 }
 
@@ -72,7 +72,7 @@ async fn hung_erring_and_closing_backends_cost_no_get() {
             assert_eq!(get_eu(&edge).await.status, 200, "{does:?}");
         }
         assert_eq!(b.count(), 40);
-        assert!(a.count() <= 3, "{does:?}: {} tries before it was taken out", a.count());
+        assert!(a.count() <= 3, "{does:?}: {} attempts before it was ejected", a.count());
         assert_eq!(metric(&edge, &["retries_total", kind]).await, a.count(), "{does:?}");
         assert!(began.elapsed() < Duration::from_secs(5), "{does:?}");
     }
@@ -80,7 +80,7 @@ async fn hung_erring_and_closing_backends_cost_no_get() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_black_hole_costs_the_connect_time_and_no_request() {
-    // A listening socket with a full queue answers no SYN: what a dropped packet looks like.
+    // A listening socket with a full queue ignores SYNs, which looks like dropped packets.
     let hole = tokio::net::TcpSocket::new_v4().unwrap();
     hole.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let hole = hole.listen(0).unwrap();
@@ -126,7 +126,7 @@ async fn a_retry_leaves_the_failed_provider_and_the_spill_ring_takes_what_is_lef
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
     for _ in 0..30 {
-        assert_eq!(get_eu(&edge).await.status, 200, "one retry is enough, for it goes to another provider");
+        assert_eq!(get_eu(&edge).await.status, 200, "one retry is enough, because it goes to another provider");
     }
     assert_eq!(b.count(), 30);
     assert!(a1.count() + a2.count() <= 6);
@@ -142,13 +142,13 @@ async fn when_everything_permitted_is_out_everything_permitted_is_tried() {
     assert_eq!(metric(&edge, &["ejected_endpoints"]).await, 2);
     a.now_does(Does::Answer);
     b.now_does(Does::Answer);
-    assert_eq!(get_eu(&edge).await.status, 200, "they are tried although their time is not over");
+    assert_eq!(get_eu(&edge).await.status, 200, "they are tried although still ejected");
 }
 
-/// A backend that stopped reading in the middle of an upload: no clock of the answer runs yet.
+/// A backend stops reading in the middle of an upload, before any response timer has started.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_to_a_backend_that_does_not_read_ends_in_the_routes_time() {
-    // Connections wait in its queue, and take what their buffers hold.
+    // Connections wait in its accept queue and take only what fits in their buffers.
     let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = Server::start().await;
     server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[mute.local_addr().unwrap()])]);
@@ -172,7 +172,7 @@ async fn an_upload_to_a_backend_that_does_not_read_ends_in_the_routes_time() {
     let (answer, took) = (String::from_utf8_lossy(&answer[..read]).into_owned(), began.elapsed());
     assert!(answer.starts_with("HTTP/1.1 504"), "{answer}");
     assert!((Duration::from_millis(900)..Duration::from_secs(4)).contains(&took), "{took:?}");
-    tokio::time::timeout(SOON, upload).await.expect("the client is told to stop").unwrap();
+    tokio::time::timeout(SOON, upload).await.expect("the upload is aborted").unwrap();
     assert_eq!(metric(&edge, &["retries_total"]).await, 0);
 }
 
@@ -215,8 +215,8 @@ async fn a_place_that_goes_silent_is_passed_over_before_its_first_time_out() {
     }
     let statuses = requests.join_all().await;
     assert!(statuses.iter().all(|s| *s == 200), "{statuses:?}");
-    // 108 of 180 are its share; all of them are sent within its first second.
+    // Its share is 108 of 180, all sent before the first one-second timeout.
     let reached = a.count() - before;
     println!("{reached} of 108 reached the silent place");
-    assert!(reached <= 54, "{reached} of 108 followed into the silence");
+    assert!(reached <= 54, "{reached} of 108 were sent to the silent locality");
 }

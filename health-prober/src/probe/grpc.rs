@@ -1,8 +1,8 @@
-//! A gRPC health check: one `grpc.health.v1.Health/Check` on a connection of its own, as
-//! <https://github.com/grpc/grpc/blob/master/doc/health-checking.md> defines it.
+//! A gRPC health check: one `grpc.health.v1.Health/Check` on its own connection, as defined in
+//! <https://github.com/grpc/grpc/blob/master/doc/health-checking.md>.
 //!
-//! SERVING is well. Every other status, an error (an unknown service is NOT_FOUND) and no answer are failures. Refuses
-//! to leave anything behind: the connection's tasks belong to the probe and end with it.
+//! SERVING is healthy. Any other status, an error (NOT_FOUND for an unknown service) or no answer is a failure. The
+//! connection's tasks end with the probe.
 
 #[cfg(test)]
 mod tests;
@@ -24,10 +24,10 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-/// An answer holds one number.
+/// Maximum response size. A response holds one number.
 const ANSWER_MAX: usize = 1_024;
 
-/// What is asked of one target.
+/// The health check request for one target.
 #[derive(Debug)]
 pub(crate) struct Question {
     endpoint: Endpoint,
@@ -35,9 +35,9 @@ pub(crate) struct Question {
 }
 
 impl Question {
-    /// None when `authority` is none.
+    /// Returns `None` if `authority` is invalid.
     pub(super) fn new(authority: &str, tls: bool, service: &str) -> Option<Self> {
-        // The channel is handed a finished connection: a scheme with TLS would make it look for settings of its own.
+        // The channel gets an established connection. An `https` scheme would make it look for its own TLS settings.
         let endpoint = Endpoint::from_shared(format!("http://{authority}")).ok()?.user_agent(USER_AGENT).ok()?;
         let origin: Uri = format!("{}://{authority}", if tls { "https" } else { "http" }).parse().ok()?;
         Some(Self { endpoint: endpoint.origin(origin), service: service.to_owned() })
@@ -46,7 +46,7 @@ impl Question {
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs the connection's tasks. They hold it in turn, so that only [`Owned`] ends them.
+/// Runs the connection's tasks. They hold references to it too, so only [`Owned`] can end them.
 #[derive(Debug, Clone, Default)]
 struct Tasks(Arc<Mutex<JoinSet<()>>>);
 impl Tasks {
@@ -62,7 +62,7 @@ impl Executor<Task> for Tasks {
     }
 }
 
-/// Ends the tasks where the probe is given up: a time-out drops it in the middle.
+/// Aborts the tasks when the probe is dropped, for example on timeout.
 struct Owned(Tasks);
 impl Drop for Owned {
     fn drop(&mut self) {
@@ -70,7 +70,7 @@ impl Drop for Owned {
     }
 }
 
-/// Asks once, over `stream`. `limit` tells the server when nobody will wait any more; the caller keeps it.
+/// Sends one check over `stream`. `limit` is passed to the server as the deadline; the caller enforces it.
 pub(super) async fn check<S>(stream: S, question: &Question, limit: Duration) -> (Ended, Option<Rest>)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -93,7 +93,7 @@ async fn channel<S>(stream: S, question: &Question, tasks: Tasks) -> Result<Chan
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    // One connection, never another behind the probe's back.
+    // Use this one connection and never reconnect.
     let mut stream = Some(TokioIo::new(stream));
     let once = tower::service_fn(move |_: Uri| {
         let stream = stream.take();
@@ -102,7 +102,7 @@ where
     question.endpoint.clone().executor(tasks).connect_with_connector(once).await
 }
 
-/// A status that the server sent has no source; one that the client made of an error has.
+/// A status sent by the server has no source; one the client derived from an error does.
 fn failed(status: &Status) -> Ended {
     let sources = || std::iter::successors(status.source(), |error| <dyn Error>::source(*error));
     if sources().any(|error| error.is::<TimeoutExpired>()) {

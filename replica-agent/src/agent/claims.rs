@@ -1,12 +1,14 @@
-//! One claim at a time. Each is a compare-and-set of the same record: sent faster than the store answers, they defeat each other,
-//! are tried again, and keep the store too slow for good. To the machine a claim that is passed over here is one that was lost.
+//! Limits lease claims to one in flight.
+//!
+//! Each claim is a compare-and-set on the same record. If they are sent faster than the store responds, they conflict,
+//! retry, and keep the store overloaded indefinitely. The state machine treats a claim skipped here as lost.
 
 use tidegate_domain::{Millis, Mono};
 
-/// One that is unanswered for so long holds up no other: less than the time between two usual beats.
+/// A claim unanswered for this long no longer blocks the next. Shorter than the normal heartbeat interval.
 const PATIENCE: Millis = Millis(400);
 
-/// Claims are known by the time from which their lease runs.
+/// Claims are identified by the start time of their lease.
 #[derive(Debug)]
 pub(super) struct Claims<C> {
     under_way: Option<Mono>,
@@ -16,13 +18,13 @@ pub(super) struct Claims<C> {
 impl<C> Claims<C> {
     pub(super) const NONE: Self = Self { under_way: None, next: None };
 
-    /// Gives what is to be sent now.
+    /// Queues a new claim and returns the claim to send now, if any.
     pub(super) fn made(&mut self, claim: C, at: Mono) -> Option<(C, Mono)> {
         self.next = Some((claim, at));
         self.under_way.is_none_or(|since| at.since(since) >= PATIENCE).then(|| self.send())?
     }
 
-    /// Likewise.
+    /// Records a response and returns the claim to send now, if any.
     pub(super) fn answered(&mut self, which: Mono) -> Option<(C, Mono)> {
         (self.under_way == Some(which)).then(|| self.send())?
     }
@@ -42,9 +44,9 @@ mod tests {
         let (mut claims, at) = (Claims::NONE, |ms| Mono(0) + Millis(ms));
         let sent: Vec<u64> = (0..=1_000).step_by(25).filter_map(|ms| Some(claims.made(ms, at(ms))?.0)).collect();
         assert_eq!(sent, [0, 400, 800]);
-        assert_eq!(claims.answered(at(400)), None, "a newer one is under way");
+        assert_eq!(claims.answered(at(400)), None, "a newer claim is in flight");
         assert_eq!(claims.answered(at(800)), Some((1_000, at(1_000))));
         assert_eq!(claims.answered(at(1_000)), None);
-        assert!(claims.made(1_025, at(1_025)).is_some(), "a fast store is asked at once");
+        assert!(claims.made(1_025, at(1_025)).is_some(), "with a fast store, claims are sent immediately");
     }
 }

@@ -1,6 +1,6 @@
-//! The divergence report: what a member alone had written, counted and kept before a rewind takes it back.
+//! The divergence report: counts and saves the writes that only this member has, before a rewind discards them.
 //!
-//! Reads the words of `pg_rewind` and `pg_waldump` as PostgreSQL 15 prints them.
+//! Parses the output of `pg_rewind` and `pg_waldump` as printed by PostgreSQL 15.
 
 use super::folder::Folder;
 use super::seals::write;
@@ -17,18 +17,18 @@ pub(super) fn segment(at: Lsn, size: u64) -> Option<String> {
     Some(format!("{:08X}{:08X}", at.0 >> 32, (at.0 & 0xffff_ffff).checked_div(size)?))
 }
 
-/// The word that follows `key`.
+/// The token that follows `key`.
 fn after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     text.split_once(key)?.1.split([' ', ',', '\n', ')']).find(|word| !word.is_empty())
 }
 
-/// What the log beyond the fork holds.
+/// Contents of the WAL after the divergence point.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Tally {
     end: Lsn,
     /// Rows inserted, updated and deleted, by `tablespace/database/file`.
     rows: BTreeMap<String, [u64; 3]>,
-    /// The agent's own transactions, which are nobody's loss.
+    /// The agent's own heartbeat transactions, which do not count as lost data.
     heartbeats: BTreeSet<String>,
     commits: u64,
 }
@@ -67,9 +67,9 @@ impl Tally {
         };
         format!(
             "member: {member}\ndiverged at: {fork}\nbytes of log: {}\ncommitted transactions: {}\nrows: {}\n{}\n\
-             The primary has none of this. Rows count whether their transaction was committed or not; heartbeats do not.\n\
-             A table is TABLESPACE/DATABASE/FILE: `select pg_filenode_relation(TABLESPACE, FILE)` in that database names it.\n\
-             The log itself lies beside this file: pg_waldump -p . -t {} -s {}\n",
+             The primary has none of these changes. Row counts include uncommitted transactions and exclude heartbeats.\n\
+             Tables are shown as TABLESPACE/DATABASE/FILE. To get a name, run `select pg_filenode_relation(TABLESPACE, FILE)` in that database.\n\
+             The WAL segments are next to this file: pg_waldump -p . -t {} -s {}\n",
             self.end.beyond(fork.lsn),
             self.commits,
             self.all_rows(),
@@ -80,9 +80,11 @@ impl Tally {
     }
 }
 
-/// Writes the report into the agent's folder, with the segments that it tells of. `rewind` is what a dry run of `pg_rewind` said,
-/// `heartbeat` the file of the agent's own table. False, and no report, where it would not tell all: the log cannot be read, or goes on
-/// on a timeline of this member's own.
+/// Writes the report and the affected WAL segments into the agent's state directory. `rewind` is the output of a
+/// `pg_rewind` dry run, and `heartbeat` is the file of the agent's own table.
+///
+/// Returns false without writing if the report would be incomplete: the WAL is unreadable, or continues on a timeline
+/// that only this member has.
 pub(super) async fn report(folder: &Folder, rewind: &str, heartbeat: &str) -> io::Result<bool> {
     let fork = || {
         Some(Position {
@@ -90,10 +92,10 @@ pub(super) async fn report(folder: &Folder, rewind: &str, heartbeat: &str) -> io
             timeline: after(rewind, "on timeline")?.parse().ok()?,
         })
     };
-    let fork = fork().ok_or_else(|| Error::other(format!("pg_rewind does not say where the logs part: {rewind}")))?;
+    let fork = fork().ok_or_else(|| Error::other(format!("pg_rewind did not report the divergence point: {rewind}")))?;
     let (wal, mut dump, mut tally) = (folder.data.join("pg_wal"), folder.program("pg_waldump"), Tally::default());
     dump.arg("-p").arg(&wal).args(["-t", &fork.timeline.to_string(), "-s", &fork.lsn.to_string()]);
-    // It always ends with an error: where the log does.
+    // Ignore the exit status: `pg_waldump` always fails at the end of the WAL.
     let mut dump = dump.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let mut lines =
         BufReader::new(dump.stdout.take().ok_or_else(|| Error::other("pg_waldump has no output"))?).split(b'\n');
@@ -107,14 +109,14 @@ pub(super) async fn report(folder: &Folder, rewind: &str, heartbeat: &str) -> io
     let (to, end, text) = (kept.clone(), tally.end, tally.text(&folder.name, fork));
     let keep = move || keep_segments(&wal, &to, fork, end).and_then(|()| write(&to.join("report.txt"), &text));
     tokio::task::spawn_blocking(keep).await?.map_err(|error| {
-        Error::other(format!("nothing is rewound before {} takes the report: {error}", kept.display()))
+        Error::other(format!("cannot write the divergence report to {}, so the rewind was not started: {error}", kept.display()))
     })?;
     let (bytes, rows) = (end.beyond(fork.lsn), tally.all_rows());
-    tracing::warn!(%fork, bytes, rows, kept = %kept.display(), "what this member alone wrote is taken back");
+    tracing::warn!(%fork, bytes, rows, kept = %kept.display(), "rewinding writes that only this member has");
     Ok(true)
 }
 
-/// Whether there is a segment of a timeline after this one.
+/// Whether any segment belongs to a later timeline.
 fn has_later(wal: &Path, timeline: u32) -> io::Result<bool> {
     let (files, next) = (std::fs::read_dir(wal)?.collect::<io::Result<Vec<_>>>()?, format!("{:08X}", timeline + 1));
     Ok(files.iter().map(std::fs::DirEntry::file_name).any(|name| name.len() == 24 && name > *next))

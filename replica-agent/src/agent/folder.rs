@@ -1,6 +1,5 @@
-//! PostgreSQL's data folder: what it is told by files.
-//!
-//! Owns `tidegate.conf`, which `postgresql.conf` is made to include.
+//! Configures PostgreSQL through files in its data directory, mainly `tidegate.conf`, which `postgresql.conf` is made
+//! to include.
 
 use super::seals::write;
 use std::fs;
@@ -10,60 +9,61 @@ use tidegate_domain::Epoch;
 
 const OWN: &str = "tidegate.conf";
 const INCLUDE: &str = "include_if_exists = 'tidegate.conf'";
-/// There while the folder may hold writes that no other member has: since it was a primary, until it follows or was rewound.
+/// Marker that the directory may hold writes that no other member has. Created on becoming primary, and removed once it
+/// follows or is rewound.
 pub(super) const LED: &str = "tidegate.led";
 pub(super) const STANDBY: &str = "standby.signal";
-/// Log that a primary keeps for standbys that are away: who comes back later is copied anew.
+/// WAL that a primary retains for absent standbys. A standby that falls further behind needs a new base backup.
 const KEPT: &str = "1GB";
-/// Named where writes must wait and there is nobody to wait for yet. No standby is called so.
+/// Placeholder standby name, used when writes must wait but there is no standby yet. No real standby has this name.
 const NOBODY: &str = "-";
 
-/// The history of a timeline that is skipped.
+/// Contents of the history file of a skipped timeline.
 const RESERVED: &str = "# never served\n";
 
-/// How standbys come to the primary.
+/// Credentials that standbys use to connect to the primary.
 #[derive(Debug, Clone)]
 pub struct Login {
     /// Role with `REPLICATION`.
     pub user: String,
     /// A `.pgpass` file with its password.
     pub passfile: Option<PathBuf>,
-    /// As libpq has it: `verify-full`, `require`, `disable`.
+    /// A libpq `sslmode`: `verify-full`, `require` or `disable`.
     pub sslmode: String,
-    /// Who signs the doors' certificates; none: `~/.postgresql/root.crt`.
+    /// CA for the gates' certificates. Defaults to `~/.postgresql/root.crt`.
     pub sslrootcert: Option<PathBuf>,
 }
 
-/// Whom to follow.
+/// Addresses of the primary to follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
-    /// `HOST:PORT` of its standbys' door.
+    /// `HOST:PORT` of its replication listener.
     pub replication: String,
-    /// `HOST:PORT` of its writers' door.
+    /// `HOST:PORT` of its writer listener.
     pub writer: String,
 }
 
-/// The folder of one member.
+/// A member's data directory.
 #[derive(Debug, Clone)]
 pub struct Folder {
     /// `PGDATA`.
     pub data: PathBuf,
-    /// The agent's own folder: for what must outlive a rewind.
+    /// The agent's state directory, for files that must survive a rewind.
     pub state: PathBuf,
-    /// PostgreSQL's programs.
+    /// Directory of PostgreSQL's binaries.
     pub bin: PathBuf,
-    /// This member's name, by which the primary knows it.
+    /// This member's name, used as its `application_name` on the primary.
     pub name: String,
-    /// How it comes to others.
+    /// Credentials for connecting to other members.
     pub login: Login,
 }
 
-/// A value in a configuration file or a connection string.
+/// Quotes a value for a configuration file or connection string.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
-/// `ANY 1 ("pg-b", "pg-c")`.
+/// Builds `synchronous_standby_names`, for example `ANY 1 ("pg-b", "pg-c")`.
 #[must_use]
 pub(super) fn standby_names(quorum: u8, names: &[&str]) -> String {
     if quorum == 0 {
@@ -75,13 +75,13 @@ pub(super) fn standby_names(quorum: u8, names: &[&str]) -> String {
 }
 
 impl Folder {
-    /// Whether there is any data.
+    /// Whether the directory contains a database.
     #[must_use]
     pub fn exists(&self) -> bool {
         self.data.join("PG_VERSION").is_file()
     }
 
-    /// Whether it was last told to be a standby. A promotion ends that.
+    /// Whether it is configured as a standby. Promotion clears this.
     #[must_use]
     pub fn is_standby(&self) -> bool {
         self.data.join(STANDBY).is_file()
@@ -93,23 +93,23 @@ impl Folder {
         self.data.join(LED).is_file()
     }
 
-    /// What follows is to be a primary's.
+    /// Marks the directory as possibly holding writes that no other member has.
     ///
     /// # Errors
-    /// When the disk does not take it.
+    /// If the marker cannot be written.
     pub fn lead(&self) -> io::Result<()> {
         write(&self.data.join(LED), "")
     }
 
-    /// To start as a primary.
+    /// Prepares the directory to start as a primary.
     ///
     /// # Errors
-    /// When the disk does not take it, or there is no data.
+    /// If a write fails or there is no data.
     pub fn to_primary(&self) -> io::Result<()> {
         if !self.exists() {
             let shown = self.data.display();
             return Err(Error::other(format!(
-                "{shown} holds no database: `initdb` makes one, before `replica-agent found`"
+                "{shown} contains no database: run `initdb` before `replica-agent found`"
             )));
         }
         self.is_whole()?;
@@ -121,7 +121,7 @@ impl Folder {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
         let host = host.trim_matches(['[', ']']);
         let Login { user, passfile, sslmode, sslrootcert } = &self.login;
-        // A host that went without a word is left within seconds.
+        // Detect a silently failed host within seconds.
         let mut all = format!(
             "host={} port={port} user={} application_name={} sslmode={sslmode} connect_timeout=3 keepalives_idle=2 \
              keepalives_interval=1 keepalives_count=3 tcp_user_timeout=5000",
@@ -136,10 +136,10 @@ impl Folder {
         all
     }
 
-    /// Writes what PostgreSQL is told; whether that is new.
+    /// Writes `tidegate.conf` and returns whether it changed.
     ///
     /// # Errors
-    /// When the disk does not take it.
+    /// If a write fails.
     pub fn tell(&self, leader: Option<&Leader>, standbys: &str) -> io::Result<bool> {
         if !self.exists() {
             return Ok(false);
@@ -166,8 +166,8 @@ impl Folder {
         write(&own, &text).map(|()| true)
     }
 
-    /// Removes the empty histories beyond the newest real one, which a promotion that was broken off has left:
-    /// a standby would take the last of them for its goal, and find no way there.
+    /// Removes placeholder history files beyond the newest real one, left by an interrupted promotion. A standby would
+    /// otherwise target the last of them and never reach it.
     pub(super) fn release_timelines(&self) -> io::Result<()> {
         let mut all = Vec::new();
         for file in fs::read_dir(self.data.join("pg_wal"))? {
@@ -186,16 +186,16 @@ impl Folder {
         Ok(())
     }
 
-    /// Has the next promotion begin the timeline with the number of its epoch, which no other member ever takes: PostgreSQL takes the one after
-    /// the last of which it finds a history, so that it is given empty ones.
+    /// Makes the next promotion use its epoch as the timeline number, which no other member can take. PostgreSQL picks
+    /// the number after the last history file, so placeholders are written for the gap.
     ///
     /// # Errors
-    /// When the disk does not take it, or the timeline is further than the epoch.
+    /// If a write fails or the timeline has already reached the epoch.
     pub fn reserve_timelines(&self, now: u32, epoch: Epoch) -> io::Result<()> {
         let next = u32::try_from(epoch.0).map_err(Error::other)?;
         if next <= now {
             return Err(Error::other(format!(
-                "timeline {now} is further than epoch {epoch}: was this database found anew?"
+                "timeline {now} is not below epoch {epoch}: was `replica-agent found` run again for this database?"
             )));
         }
         for timeline in now + 1..next {
@@ -260,6 +260,6 @@ mod tests {
         assert!(folder.reserve_timelines(6, Epoch(6)).is_err());
         fs::write(dir.path().join("pg_wal/00000003.history"), "1\t0/3000000\n").unwrap();
         folder.release_timelines().unwrap();
-        assert_eq!(fs::read_dir(dir.path().join("pg_wal")).unwrap().count(), 1, "what was reserved in vain is gone");
+        assert_eq!(fs::read_dir(dir.path().join("pg_wal")).unwrap().count(), 1, "unused reservations are removed");
     }
 }

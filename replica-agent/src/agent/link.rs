@@ -1,4 +1,5 @@
-//! The agent's end of its line to the guard. It comes back by itself; what the guard says first tells what runs.
+//! The agent's connection to the watchdog. It reconnects automatically, and the watchdog's first message reports
+//! whether PostgreSQL is running.
 
 use crate::guard::{News, Order};
 use std::path::PathBuf;
@@ -7,29 +8,30 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-/// Between two tries to reach a guard that is away.
+/// Delay between connection attempts.
 const AGAIN: Duration = Duration::from_millis(100);
-/// Orders that wait to be written. The guard reads at once, or is dead.
+/// Capacity of the command queue. A live watchdog reads immediately.
 const ORDERS_MAX: usize = 64;
 
-/// What is heard on the line.
+/// An event on the watchdog connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Heard {
-    /// A new line to a guard, and what runs there.
+    /// Connected to a watchdog, which reported this status.
     Met(News),
-    /// What changed.
+    /// The status changed.
     Said(News),
-    /// The guard is gone, and PostgreSQL is going.
+    /// The watchdog is gone, and PostgreSQL is shutting down.
     Lost,
 }
 
-/// Orders for whichever guard is there. Those that come while there is none are lost: the first word of the next one tells why.
+/// Sends commands to the current watchdog. Commands issued while disconnected are dropped; the next watchdog's first
+/// message gives the resulting state.
 pub(super) struct Link {
     orders: mpsc::Sender<Order>,
 }
 
 impl Link {
-    /// Keeps a line to the guard at `socket` for as long as both ends are wanted.
+    /// Maintains a connection to the watchdog at `socket` until the sender or receiver is dropped.
     pub(super) fn open(socket: PathBuf) -> (Self, mpsc::Receiver<Heard>, impl Future<Output = ()> + Send) {
         let (orders, mut given) = mpsc::channel(ORDERS_MAX);
         let (tell, heard) = mpsc::channel(ORDERS_MAX);
@@ -50,12 +52,12 @@ impl Link {
 
     pub(super) fn order(&self, order: Order) {
         if self.orders.try_send(order).is_err() {
-            tracing::error!(%order, "the guard does not take orders");
+            tracing::error!(%order, "watchdog command dropped: queue full or closed");
         }
     }
 }
 
-/// Speaks until the guard is gone; false when the agent is.
+/// Relays messages until the connection ends. Returns false if the agent is shutting down.
 async fn speak(stream: UnixStream, given: &mut mpsc::Receiver<Order>, tell: &mpsc::Sender<Heard>) -> bool {
     let (says, mut hears) = stream.into_split();
     let (mut lines, mut is_new) = (BufReader::new(says).lines(), true);
@@ -64,7 +66,7 @@ async fn speak(stream: UnixStream, given: &mut mpsc::Receiver<Order>, tell: &mps
             line = lines.next_line() => {
                 let Ok(Some(line)) = line else { return true };
                 let Ok(news) = line.parse() else {
-                    tracing::error!(line, "the guard is of another version");
+                    tracing::error!(line, "cannot parse the watchdog's message: it is probably another version");
                     return true;
                 };
                 let heard = if std::mem::take(&mut is_new) { Heard::Met(news) } else { Heard::Said(news) };

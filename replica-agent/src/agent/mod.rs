@@ -1,7 +1,7 @@
-//! The agent at work: one loop that owns the machine of `tidegate-promotion` and runs what it wants, in that order.
+//! The agent: one event loop that owns the `tidegate-promotion` state machine and executes its effects in order.
 //!
-//! Owns the line to the guard, to the store, to other agents and to PostgreSQL. Refuses to do anything that the machine did not ask for,
-//! but what makes a standby follow.
+//! It holds the connections to the watchdog, the store, other agents and PostgreSQL. Apart from keeping a standby
+//! following its primary, it does only what the state machine requests.
 
 mod claims;
 mod diverged;
@@ -41,17 +41,17 @@ use tidegate_proto::v1::database_agent_server::DatabaseAgentServer;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-/// Inputs that wait for the loop. Callers are told when there is no room.
+/// Capacity of the loop's input queue. Callers get an error when it is full.
 const INPUTS_MAX: usize = 256;
 
-/// Which member of which database this is.
+/// This member's identity and its database's configuration.
 #[derive(Debug)]
 pub struct Me {
-    /// As the shared file has it.
+    /// The database, from the shared configuration file.
     pub database: Database,
-    /// This member's number in it.
+    /// This member's number.
     pub id: MemberId,
-    /// As all members and drivers have them.
+    /// Timings shared by all members and coordinators.
     pub times: Times,
 }
 
@@ -64,7 +64,7 @@ impl Me {
     pub fn certificate(&self, member: &str) -> String {
         format!("{}.{member}", self.database.name)
     }
-    /// What PostgreSQL calls the standbys for which it waits.
+    /// The `synchronous_standby_names` value for `sync`.
     fn names(&self, sync: SyncMode) -> String {
         let of = self.database.members.iter().filter(|m| sync.of.has(m.id));
         standby_names(sync.quorum, &of.map(|m| m.name.as_str()).collect::<Vec<_>>())
@@ -79,59 +79,58 @@ impl Me {
     }
 }
 
-/// Everything that the agent works with.
+/// The agent's dependencies.
 #[derive(Debug, Clone)]
 pub struct Parts {
-    /// Who it is.
     pub me: Arc<Me>,
-    /// The record.
+    /// The database's record in the store.
     pub ledger: Ledger,
-    /// The others.
+    /// Clients for the other agents.
     pub agents: Arc<Agents>,
-    /// PostgreSQL's data.
     pub folder: Folder,
-    /// PostgreSQL's socket.
+    /// Connection to the local PostgreSQL.
     pub sql: Sql,
-    /// What it must not forget.
+    /// The persisted newest stamp.
     pub seals: Seals,
-    /// The guard's socket.
+    /// The watchdog's socket.
     pub guard: PathBuf,
 }
 
-/// What the loop takes in.
+/// An input to the event loop.
 #[derive(Debug)]
 pub(super) enum Input {
-    /// For the machine as it is.
+    /// Passed to the state machine unchanged.
     Event(Event),
-    /// From a driver; the answer is given once all is done that it led to.
+    /// A coordinator's command. The reply is sent once all its effects are done.
     Asked(Order, oneshot::Sender<Word>),
-    /// From another primary. No answer: no.
+    /// A hold request from a primary. Dropping the sender refuses it.
     Called(Call, oneshot::Sender<()>),
-    /// The store's record, or why it could not be read.
+    /// Result of reading the store's record.
     Read(Result<Kept, KeptError>),
-    /// The store's answer to a renewal.
+    /// Result of a lease renewal.
     Claimed(Mono, Result<Kept, KeptError>),
-    /// The folder is ready to start as a standby's, or why not.
+    /// Result of preparing the data directory to start as a standby.
     Prepared(io::Result<()>),
-    /// Whether the standby here can follow the primary of this stamp.
+    /// Whether the local standby can follow the primary with this stamp.
     Compared(Stamp, Fate),
 }
 
-/// An agent that has begun. All of it ends when this is dropped.
+/// A running agent. Dropping it stops all its tasks.
 #[derive(Debug)]
 pub struct Running {
-    /// What its gate needs.
+    /// State shared with the gate.
     pub desk: Arc<Desk>,
-    /// What others ask: for a gRPC server.
+    /// gRPC service for coordinators and other agents.
     pub service: DatabaseAgentServer<Service>,
-    /// Its parts. None ends by itself.
+    /// Background tasks. None is expected to finish.
     pub work: JoinSet<()>,
 }
 
-/// Begins: waits for the guard, and holds still for as long as a promise of before may last.
+/// Starts the agent. It waits for the watchdog, then stays passive until any promise made before the restart has
+/// expired.
 ///
 /// # Errors
-/// When what was kept cannot be read.
+/// If the persisted stamp cannot be read.
 pub async fn begin(parts: Parts) -> io::Result<Running> {
     let seen = parts.seals.read()?;
     let (guard, mut heard, keep) = Link::open(parts.guard.clone());
@@ -141,7 +140,7 @@ pub async fn begin(parts: Parts) -> io::Result<Running> {
         match heard.recv().await {
             Some(Heard::Met(news)) => break news,
             Some(Heard::Said(_) | Heard::Lost) => {}
-            None => return Err(io::Error::other("the line to the guard has ended")),
+            None => return Err(io::Error::other("the watchdog connection ended")),
         }
     };
     let postgres = match runs {
@@ -149,7 +148,7 @@ pub async fn begin(parts: Parts) -> io::Result<Running> {
         News::Runs if parts.folder.is_standby() => Postgres::Standby,
         News::Runs => Postgres::Primary(seen),
     };
-    tracing::info!(epoch = %seen.epoch, ?postgres, "the agent begins, and holds still for {}", parts.me.times.promise());
+    tracing::info!(epoch = %seen.epoch, ?postgres, "agent started; waiting {} for earlier promises to expire", parts.me.times.promise());
     let (machine, effects) = Agent::start(parts.me.settings(), seen, postgres, clock::now());
     let desk = Arc::new(Desk::new(machine.clone()));
     let (inputs, given) = mpsc::channel(INPUTS_MAX);

@@ -1,6 +1,6 @@
-//! The heartbeat: while PostgreSQL takes writes, the machine hears of it twice a second, and renews its lease by that.
+//! Commits a heartbeat twice a second while PostgreSQL accepts writes. The state machine renews its lease on each one.
 //!
-//! A PostgreSQL that takes connections and commits nothing gives no beat: so its lease ends.
+//! A PostgreSQL that accepts connections but cannot commit produces no heartbeat, so its lease expires.
 
 use super::Input;
 use super::sql::{Line, Reading, Sql, Trouble};
@@ -10,21 +10,21 @@ use tidegate_failover::core::agent::{Event, HeartbeatClock, Senses};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-/// Between two beats.
+/// Interval between heartbeats.
 const BEAT: Duration = Duration::from_millis(500);
-/// The same while no write can be acknowledged before the next one.
+/// Shorter interval, used while no write can be acknowledged until the next heartbeat.
 const SOON: Duration = Duration::from_millis(25);
 
-/// What is known of the PostgreSQL that was asked last.
+/// Connection and state from the previous heartbeat.
 #[derive(Default)]
 struct Heart {
     line: Option<Line>,
-    /// The look before; there is one where it takes writes.
+    /// The previous reading. Present only while PostgreSQL accepts writes.
     before: Option<Reading>,
     clock: HeartbeatClock,
 }
 
-/// Beats for as long as somebody listens, faster while it is `awaited`.
+/// Sends heartbeats until the event loop stops, faster while one is `awaited`.
 pub(super) async fn pulse(sql: Sql, mut awaited: watch::Receiver<bool>, inputs: mpsc::Sender<Input>) {
     let (mut heart, mut trouble) = (Heart::default(), None);
     loop {
@@ -50,7 +50,7 @@ pub(super) async fn pulse(sql: Sql, mut awaited: watch::Receiver<bool>, inputs: 
 }
 
 impl Heart {
-    /// None: a standby runs, or a primary that is not ready.
+    /// Returns `None` on a standby, or on a primary that is not ready.
     async fn beat(&mut self, sql: &Sql) -> Result<Option<Senses>, Trouble> {
         let line = match &mut self.line {
             Some(line) => line,

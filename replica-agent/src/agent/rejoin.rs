@@ -1,6 +1,7 @@
-//! How a member comes to follow the primary: as it is, rewound (`pg_rewind`), or copied anew (`pg_basebackup`).
+//! Makes a member follow the primary: as it is, after `pg_rewind`, or from a new `pg_basebackup`.
 //!
-//! Refuses to delete anybody's data: what a rewind takes back is reported and kept, and a folder that is replaced is moved aside.
+//! Data is never deleted. Writes discarded by a rewind are reported and saved, and a replaced data directory is moved
+//! aside.
 
 use super::diverged;
 use super::folder::{Folder, LED, Leader, STANDBY, remove};
@@ -12,32 +13,34 @@ use std::io::{self, Error};
 use tidegate_domain::Position;
 use tokio::process::Command;
 
-/// In the agent's own folder while the data is of no use as it is: half rewound, half copied, or beyond the primary's log.
+/// Marker in the state directory while the data is unusable: half rewound, half copied, or older than the primary's
+/// retained WAL.
 const UNFIT: &str = "unfit";
 
-/// Of the primary: system identifier, its newest and oldest segment of log, their size, and its timeline's history.
+/// Queries the primary's system identifier, newest and oldest WAL segment, segment size, and timeline history.
 const HISTORY: &str = "select system_identifier, newest, (select min(substr(name, 9)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$'), \
     bytes_per_wal_segment, pg_read_file('pg_wal/' || left(newest, 8) || '.history', 0, 1048576, true) \
     from pg_control_system(), pg_control_init(), pg_walfile_name(pg_current_wal_lsn()) newest";
 
-/// What it takes for a standby to follow.
+/// The action needed for a standby to follow the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It does.
+    /// It is already streaming.
     Follows,
-    /// Nothing that could be done here.
+    /// Nothing can be done locally.
     Waits,
-    /// It holds log that the primary has not.
+    /// It has WAL that the primary lacks.
     Rewind,
-    /// The primary no longer has the log that it needs.
+    /// The primary no longer has the WAL that it needs.
     Copy,
 }
 
-/// By the primary's answer to [`HISTORY`]. A line of a history names a timeline and where it ended (manual, section 26.3.5).
+/// Chooses the action from the primary's response to [`HISTORY`]. Each history line names a timeline and where it ended
+/// (PostgreSQL manual, section 26.3.5).
 fn fate(answer: &str, system: u64, has: Position) -> Option<Fate> {
     let [theirs, newest, oldest, size, history] = answer.splitn(5, '|').collect::<Vec<_>>()[..] else { return None };
     if theirs.parse() != Ok(system) {
-        // Somebody mounted the wrong volume: that is for people.
+        // The wrong volume was mounted, which an operator must fix.
         return Some(Fate::Waits);
     }
     let ended = history.lines().find_map(|line| {
@@ -53,7 +56,7 @@ fn fate(answer: &str, system: u64, has: Position) -> Option<Fate> {
 }
 
 impl Folder {
-    /// Holds the standby that runs here against `leader`. Only the primary's own word makes it a case for a rewind or a copy.
+    /// Compares the local standby with `leader`. A rewind or copy is chosen only on the primary's own response.
     pub(super) async fn compare(&self, sql: &Sql, leader: &Leader) -> Option<Fate> {
         let line = sql.connect().await.ok()?;
         match line.recovery().await.ok()? {
@@ -67,7 +70,7 @@ impl Folder {
         }
     }
 
-    /// Keeps what the next start as a standby has to do.
+    /// Persists the action for the next start as a standby.
     pub(super) fn mark(&self, fate: Fate) -> io::Result<()> {
         match fate {
             Fate::Follows => remove(&self.data.join(LED)),
@@ -81,13 +84,14 @@ impl Folder {
         if self.exists() && !self.state.join(UNFIT).exists() {
             return Ok(());
         }
-        Err(Error::other("the data here is not whole, and there is no primary yet to copy the database from"))
+        Err(Error::other("the local data is incomplete, and there is no primary yet to copy it from"))
     }
 
-    /// To start as a standby of `leader`, or of nobody yet. Takes as long as a copy of the database where one is needed.
+    /// Prepares the directory to start as a standby of `leader`, if one is known. This may require copying the whole
+    /// database.
     ///
     /// # Errors
-    /// In words for people. It may be tried again.
+    /// Returns a message for the operator. The call may be retried.
     pub async fn to_standby(&self, leader: Option<&Leader>) -> io::Result<()> {
         match leader {
             Some(leader) if self.is_whole().is_err() => self.copy(leader).await?,
@@ -104,13 +108,13 @@ impl Folder {
             let aside = self.data.with_extension(format!("before-{}", clock::wall().0));
             std::fs::rename(&self.data, &aside).map_err(|error| {
                 Error::other(format!(
-                    "{} must be copied anew and cannot be moved aside ({error}): empty it",
+                    "{} needs a new base backup but cannot be moved aside ({error}): empty it",
                     self.data.display()
                 ))
             })?;
-            tracing::warn!(kept = %aside.display(), "the data cannot follow, and is moved aside: delete it when nobody needs it");
+            tracing::warn!(kept = %aside.display(), "the data cannot follow the primary and was moved aside: delete it when it is no longer needed");
         }
-        tracing::info!(from = leader.replication, "the database is copied from its primary");
+        tracing::info!(from = leader.replication, "copying the database from the primary");
         let mut command = self.program("pg_basebackup");
         command.arg("-D").arg(&self.data).args(["--wal-method=stream", "--checkpoint=fast", "--no-password", "-d"]);
         run(command.arg(self.conninfo(&leader.replication, None))).await?;
@@ -118,7 +122,7 @@ impl Folder {
     }
 
     async fn rewind(&self, leader: &Leader) -> io::Result<()> {
-        // Before its first checkpoint `pg_rewind` takes a new primary for one that never left the old timeline.
+        // Until a new primary's first checkpoint, `pg_rewind` believes it is still on the old timeline.
         let heartbeat = self.ask(leader, &["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"]).await?;
         let rewind = || {
             let mut command = self.program("pg_rewind");
@@ -136,7 +140,7 @@ impl Folder {
         let words = match tried.await {
             Ok(words) => words.stderr,
             Err(error) => {
-                // With a primary that still answers, the fault lies here.
+                // If the primary still responds, the problem is local.
                 self.ask(leader, &["select"]).await?;
                 tracing::warn!("this member cannot be rewound: {error}");
                 return self.copy(leader).await;
@@ -144,7 +148,7 @@ impl Folder {
         };
         if !words.contains("no rewind required") {
             if !diverged::report(self, &words, heartbeat.trim()).await? {
-                tracing::warn!("what this member alone wrote cannot be told from its log: all its data is kept");
+                tracing::warn!("cannot determine this member's divergent writes from its WAL: keeping all its data");
                 return self.copy(leader).await;
             }
             self.mark(Fate::Copy)?;
@@ -153,37 +157,38 @@ impl Folder {
         self.made()
     }
 
-    /// Ends a crash recovery, without which nothing can be compared.
+    /// Completes crash recovery, which `pg_rewind` requires.
     async fn recover(&self) -> io::Result<()> {
         let control = run(self.program("pg_controldata").arg(&self.data)).await?.stdout;
         if control.lines().any(|line| line.starts_with("Database cluster state:") && line.contains("shut down")) {
-            // `pg_rewind` 15 goes by the checkpoint's timeline, and misses one that a promotion began and did not finish.
+            // `pg_rewind` 15 uses the checkpoint's timeline, and so misses one started by an unfinished promotion.
             let timeline = |key| control.lines().find_map(|line| line.strip_prefix(key)?.trim().parse::<u32>().ok());
             if timeline("Min recovery ending loc's timeline:") > timeline("Latest checkpoint's TimeLineID:") {
                 return Err(Error::other("its newest timeline has no checkpoint"));
             }
             return Ok(());
         }
-        // A single user is no standby. What it writes is taken back with the rest.
+        // Single-user mode cannot run as a standby. Anything it writes is rewound with the rest.
         remove(&self.data.join(STANDBY))?;
         free_dead_lock(&self.data.join(LOCK));
         run(self.program("postgres").args(["--single", "-D"]).arg(&self.data).arg("template1")).await.map(drop)
     }
 
     fn made(&self) -> io::Result<()> {
-        // one that came along is the primary's own
+        // A marker here was copied from the primary.
         remove(&self.data.join(LED))?;
         remove(&self.state.join(UNFIT))
     }
 
-    /// By libpq, so that password file and `sslmode` mean what they mean to the standby.
+    /// Runs statements on the primary through `psql`, so that the password file and `sslmode` behave as they do for the
+    /// standby.
     async fn ask(&self, leader: &Leader, statements: &[&str]) -> io::Result<String> {
         let mut command = self.program("psql");
         command.args(["-XAqtw", "-v", "ON_ERROR_STOP=1", "-d"]).arg(self.conninfo(&leader.writer, Some("postgres")));
         Ok(run(command.args(statements.iter().flat_map(|statement| ["-c", statement]))).await?.stdout)
     }
 
-    /// One of PostgreSQL's programs, speaking English: its words are read.
+    /// Builds a command for a PostgreSQL program, in the C locale because its output is parsed.
     pub(super) fn program(&self, name: &str) -> Command {
         let mut command = Command::new(self.bin.join(name));
         command.env("LC_ALL", "C").stdin(std::process::Stdio::null()).kill_on_drop(true);

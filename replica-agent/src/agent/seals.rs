@@ -1,4 +1,4 @@
-//! What an agent must not forget: the newest stamp that it has seen.
+//! Persists the newest stamp that the agent has seen.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,16 +12,16 @@ pub struct Seals {
 }
 
 impl Seals {
-    /// Kept in this folder, which must exist.
+    /// Stores the file in `folder`, which must exist.
     #[must_use]
     pub fn new(folder: &Path) -> Self {
         Self { file: folder.join("seen") }
     }
 
-    /// What was kept; zeros where there has never been anything.
+    /// Reads the stamp, or zeros if none was ever written.
     ///
     /// # Errors
-    /// When the file cannot be read, or holds something else: forgetting would be worse than not starting.
+    /// If the file is unreadable or malformed. Refusing to start is safer than forgetting a stamp.
     pub fn read(&self) -> io::Result<Stamp> {
         let text = match fs::read_to_string(&self.file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Stamp::default()),
@@ -32,20 +32,20 @@ impl Seals {
             (Some(Ok(life)), Some(Ok(epoch)), None) => {
                 Ok(Stamp { incarnation: Incarnation(life), epoch: Epoch(epoch) })
             }
-            _ => Err(io::Error::other(format!("{} does not hold two numbers", self.file.display()))),
+            _ => Err(io::Error::other(format!("{} does not contain two numbers", self.file.display()))),
         }
     }
 
-    /// Returns once the disk has it.
+    /// Writes the stamp durably.
     ///
     /// # Errors
-    /// When the disk does not take it: then what was there before stands.
+    /// If the write fails, in which case the previous stamp remains.
     pub fn keep(&self, stamp: Stamp) -> io::Result<()> {
         write(&self.file, &format!("{} {}\n", stamp.incarnation.0, stamp.epoch))
     }
 }
 
-/// Puts a whole new file in the place of the old one, and has it on the disk.
+/// Replaces a file atomically and durably.
 pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let beside = path.with_extension("new");

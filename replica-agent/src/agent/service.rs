@@ -1,4 +1,4 @@
-//! What drivers and other agents ask of this one.
+//! The agent's gRPC service, called by failover coordinators and other agents.
 
 use super::sql::Sql;
 use super::{Input, Me};
@@ -10,7 +10,7 @@ use tidegate_proto::v1::{AgentAsked, AgentTold, HoldAsked, HoldTold};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status};
 
-/// Hands questions to the one loop that owns the machine.
+/// Forwards requests to the event loop that owns the state machine.
 #[derive(Debug)]
 pub struct Service {
     pub(super) me: Arc<Me>,
@@ -25,9 +25,9 @@ fn proven<T>(request: &Request<T>) -> Option<String> {
 impl Service {
     async fn put<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> Input) -> Result<T, Status> {
         let (reply, answer) = oneshot::channel();
-        let busy = |_| Status::unavailable("the agent is busy, or ends");
+        let busy = |_| Status::unavailable("the agent is busy or shutting down");
         self.inputs.try_send(input(reply)).map_err(busy)?;
-        // without an answer it could not do what was asked, or did not want to
+        // A dropped reply means that the request failed or was refused.
         answer.await.map_err(|_| Status::failed_precondition("no"))
     }
 }
@@ -44,12 +44,12 @@ impl DatabaseAgent for Service {
         let word = self.put(|reply| Input::Asked(order, reply)).await?;
         let replica = match order {
             _ if word.primary => Ok(None),
-            // only what is asked under a fence decides anything
+            // Only positions reported under a fence are used for decisions, so only those need to be settled.
             Order::Seal(_) | Order::HandOver(_) => self.sql.settled().await,
             Order::Hear | Order::Checkpoint | Order::Promote(_) => self.sql.replica().await,
         };
         let replica = replica.unwrap_or_else(|why| {
-            tracing::debug!(why, "the standby does not say how far it is");
+            tracing::debug!(why, "cannot read the standby's position");
             None
         });
         Ok(Response::new(told_out(&Told { word, replica })))

@@ -1,6 +1,7 @@
-//! The loop: what happens goes into the machine, and what it wants is done in that order.
+//! The agent's event loop: feeds events to the state machine and executes its effects in order.
 //!
-//! INVARIANT: the gate is shown the machine before anything else is done, and nothing but a stop is done after a stamp that the disk did not take.
+//! INVARIANT: the new state is published to the gate before any effect runs, and after a stamp fails to persist, no
+//! effect other than a stop runs.
 
 use super::claims::Claims;
 use super::folder::Leader;
@@ -24,16 +25,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The longest time between two looks at the clock: timers stand still while the machine sleeps.
+/// Maximum time between clock checks, because timers do not advance while the host is suspended.
 const LOOK: Duration = Duration::from_millis(100);
-/// A record that nobody asked for is read again after this; while a failover is under way, after a part of it.
+/// Interval between unprompted reads of the record. `READ_SOON` applies during a failover.
 const READ: Duration = Duration::from_secs(1);
 const READ_SOON: Duration = Duration::from_millis(100);
-/// And while a new primary is about to serve, whose writes may wait for this member.
+/// Read interval while a new primary is about to serve, since its writes may be waiting for this member.
 const READ_NOW: Duration = Duration::from_millis(20);
-/// Between two comparisons of the standby here with its primary.
+/// Interval between comparisons of the local standby with its primary.
 const COMPARE: Duration = Duration::from_secs(1);
-/// After a PostgreSQL could not be started.
+/// Delay after PostgreSQL fails to start.
 const AGAIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Shell {
@@ -42,32 +43,32 @@ pub(super) struct Shell {
     parts: Parts,
     guard: Link,
     inputs: mpsc::Sender<Input>,
-    /// Told to the pulse: no write can be acknowledged here before the next beat.
+    /// Signals the heartbeat task that no write can be acknowledged until the next heartbeat.
     awaited: watch::Sender<bool>,
-    /// What the machine wants, and is not done yet.
+    /// Effects not yet executed.
     todo: VecDeque<Effect>,
-    /// Drivers that wait until all is done.
+    /// Coordinators waiting for all pending effects to finish.
     askers: Vec<oneshot::Sender<Word>>,
     callers: Vec<(Call, oneshot::Sender<()>)>,
-    /// The record as it was last seen.
+    /// The most recently seen record.
     known: Option<Kept>,
     claims: Claims<Claim>,
     read_at: Instant,
-    /// While the record is being read: the newest stamp that was seen before.
+    /// While a read is in flight, the newest stamp seen before it started.
     reading: Option<Stamp>,
-    /// The record that was read last is older than that, and the log has said so.
+    /// The last record read was older than that stamp, and this has been logged.
     is_forgotten: bool,
-    /// PostgreSQL was told to stop, and has not gone yet.
+    /// A stop was requested, and PostgreSQL has not exited yet.
     is_stopping: bool,
-    /// The folder is made ready for a standby.
+    /// The data directory is being prepared for a standby.
     is_preparing: bool,
-    /// When the standby is compared with its primary next; none while it is.
+    /// Time of the next comparison with the primary. `None` while one is running.
     compare_at: Option<Instant>,
-    /// Until when the guard lets a primary run.
+    /// The watchdog's deadline for running as primary.
     until: Mono,
-    /// For whom PostgreSQL was told to wait.
+    /// The synchronous standbys that PostgreSQL was configured to wait for.
     sync: SyncMode,
-    /// The disk did not take that, or whom to follow: commits may hang on it, so it is tried again.
+    /// Writing that setting or the upstream failed. It is retried, because commits may depend on it.
     is_untold: bool,
     promotion: Option<AbortHandle>,
     jobs: JoinSet<()>,
@@ -107,7 +108,7 @@ impl Shell {
         }
     }
 
-    /// Runs until the line to the guard is given up.
+    /// Runs until the watchdog link closes.
     pub(super) async fn run(
         mut self,
         effects: Vec<Effect>,
@@ -120,7 +121,7 @@ impl Shell {
         loop {
             let now = clock::now();
             let left = self.machine.deadline(now).map_or(LOOK, |at| Duration::from_nanos(at.0.saturating_sub(now.0)));
-            // Counted from the last tick: questions that come faster must not put it off.
+            // Measured from the last tick, so that frequent requests cannot postpone it.
             let due = (Instant::now() + left).min(ticked + LOOK.min(self.reads_every()));
             tokio::select! {
                 news = heard.recv() => match news {
@@ -148,7 +149,8 @@ impl Shell {
         self.handle(Event::Tick).await;
         let comes = self.machine.postgres == Postgres::Primary(self.machine.seen) && self.machine.lease.is_none();
         if comes && !self.is_stopping {
-            // Until it takes writes there is no beat: it may replay for long, with its gate closed, and its agent lives.
+            // There is no heartbeat until it accepts writes. Replay may take long, which is safe while the gate is
+            // closed and the agent is alive.
             self.allow(clock::now() + self.parts.me.times.lease);
         }
         let alone = self.machine.lease.is_some() && self.sync.of.len() < u32::from(self.sync.quorum);
@@ -162,7 +164,7 @@ impl Shell {
         }
     }
 
-    /// Standbys follow a new primary as soon as there is one.
+    /// Reads more often during a failover, so that standbys follow a new primary as soon as it exists.
     fn reads_every(&self) -> Duration {
         let Some(Kept { record, .. }) = &self.known else { return READ_SOON };
         match record.phase {
@@ -175,14 +177,14 @@ impl Shell {
 
     async fn hear(&mut self, news: Heard) {
         match news {
-            Heard::Lost => tracing::error!("the guard is gone, and PostgreSQL goes with it"),
+            Heard::Lost => tracing::error!("the watchdog is gone, so PostgreSQL is shutting down"),
             Heard::Met(News::Runs) if self.machine.postgres == Postgres::Stopped => self.stop(),
             Heard::Met(News::Runs) => self.guard.order(ToGuard::Allow(self.until)),
             Heard::Said(News::Runs) => {}
             Heard::Met(News::Stopped) | Heard::Said(News::Stopped) => {
                 self.is_stopping = false;
                 self.promotion.take().iter().for_each(AbortHandle::abort);
-                // while a folder is made ready nothing runs, and nothing is meant to
+                // PostgreSQL is expected to be stopped while the data directory is being prepared.
                 if !self.is_preparing {
                     self.handle(Event::Stopped).await;
                 }
@@ -194,7 +196,7 @@ impl Shell {
         match input {
             Input::Event(Event::Beat(mut senses)) => {
                 if self.sync.quorum == 0 {
-                    // it waits for nobody, whomever it was told
+                    // In asynchronous mode it waits for no standby, whatever it was configured with.
                     senses.waits_for = self.sync.of;
                 }
                 self.handle(Event::Beat(senses)).await;
@@ -226,7 +228,7 @@ impl Shell {
                     Ok(()) if self.machine.postgres == Postgres::Stopped => {}
                     Ok(()) => self.guard.order(ToGuard::Start(None)),
                     Err(error) => {
-                        tracing::error!("no standby can be started here: {error}");
+                        tracing::error!("cannot start PostgreSQL as a standby: {error}");
                         self.handle(Event::Stopped).await;
                     }
                 }
@@ -253,24 +255,24 @@ impl Shell {
                 }
             }
             Err(KeptError::Denied(why @ (Denied::OtherSystem | Denied::WentBack))) => {
-                tracing::error!("this member gets no lease: {why}");
-                // Its heartbeats would soon carry it past the recorded position, on a log of its own.
+                tracing::error!("lease denied: {why}");
+                // Its heartbeats would soon advance it past the recorded position, on divergent WAL.
                 let comes = matches!(self.machine.postgres, Postgres::Primary(_)) && self.machine.lease.is_none();
                 if why == Denied::WentBack && comes {
                     if let Err(error) = self.parts.folder.mark(Fate::Copy) {
-                        tracing::error!("the disk does not take that this data is unfit: {error}");
+                        tracing::error!("cannot mark the data directory as unusable: {error}");
                     }
                     self.stop();
                 }
             }
-            // Its members would go on confirming it, beside whomever the old record names.
+            // Its members would keep confirming it alongside the primary that the old record names.
             Err(KeptError::Denied(why @ Denied::Forgotten(_))) => {
-                tracing::error!("this primary stops: {why}");
+                tracing::error!("stopping this primary: {why}");
                 self.stop();
             }
-            // the record says more than the refusal
+            // The record has more detail than the refusal.
             Err(KeptError::Denied(_) | KeptError::Overtaken) => self.read(),
-            Err(error) => tracing::warn!("the lease is not renewed: {error}"),
+            Err(error) => tracing::warn!("lease renewal failed: {error}"),
         }
     }
 
@@ -278,13 +280,13 @@ impl Shell {
         let seen = self.reading.take();
         let kept = match read {
             Ok(kept) => kept,
-            Err(error) => return tracing::warn!("the record is not read: {error}"),
+            Err(error) => return tracing::warn!("cannot read the record: {error}"),
         };
         let standing = kept.standing();
         if let Some((standing, seen)) = standing.zip(seen).filter(|(standing, seen)| !standing.stamp.follows(*seen)) {
             if !std::mem::replace(&mut self.is_forgotten, true) {
                 let why = Denied::Forgotten(standing.stamp);
-                tracing::error!("this member has seen epoch {}, and obeys no older record: {why}", seen.epoch);
+                tracing::error!("this member has seen epoch {} and ignores the older record: {why}", seen.epoch);
             }
             return;
         }
@@ -293,7 +295,7 @@ impl Shell {
         self.handle(Event::Recorded(standing)).await;
         let primary = standing.primary.and_then(|id| self.parts.me.database.member(id));
         self.desk.name_primary(primary.map(|member| format!("{} at {}", member.name, member.writer)));
-        // In a switchover it stays with the old primary, whose log is still coming.
+        // During a switchover, stay with the old primary, which is still sending WAL.
         if self.is_standby() && !standing.handover {
             self.tell();
             self.compare(standing.stamp);
@@ -309,7 +311,7 @@ impl Shell {
         if self.compare_at.take_if(|at| *at <= Instant::now()).is_some() {
             let (folder, sql, inputs) = (self.parts.folder.clone(), self.parts.sql.clone(), self.inputs.clone());
             self.jobs.spawn(async move {
-                // It may have been told of this primary just now, and mostly follows by itself.
+                // It may have just been pointed at this primary, and usually follows on its own.
                 sleep(COMPARE / 2).await;
                 let fate = tokio::time::timeout(COMPARE * 10, folder.compare(&sql, &leader)).await;
                 let _ = inputs.send(Input::Compared(stamp, fate.ok().flatten().unwrap_or(Fate::Waits))).await;
@@ -324,29 +326,29 @@ impl Shell {
         }
         match (self.parts.folder.mark(fate), fate) {
             (Err(error), _) => {
-                tracing::error!(?fate, "the disk does not take what is to become of this standby: {error}")
+                tracing::error!(?fate, "cannot persist this standby's rejoin action: {error}")
             }
             (Ok(()), Fate::Follows | Fate::Waits) => {}
             (Ok(()), Fate::Rewind | Fate::Copy) => {
-                tracing::warn!(?fate, "this standby cannot follow the primary as it is, and is stopped");
+                tracing::warn!(?fate, "stopping this standby: it cannot follow the primary without a rewind or a new copy");
                 self.shut_down();
             }
         }
     }
 
-    /// Whom to follow now, by the record.
+    /// The primary to follow, according to the record.
     fn leader(&self) -> Option<Leader> {
         self.parts.me.leader(self.known.as_ref()?.standing()?.primary?)
     }
 
-    /// Has PostgreSQL know whom to follow and for whom to wait.
+    /// Configures PostgreSQL's upstream and synchronous standbys.
     fn tell(&mut self) {
         let (leader, names) = (self.leader(), self.parts.me.names(self.sync));
         let told = self.parts.folder.tell(leader.as_ref(), &names);
         let again = std::mem::replace(&mut self.is_untold, told.is_err());
         match told {
             Ok(changed) if changed || again => reload(&self.parts.folder.data),
-            Err(error) if !again => tracing::error!("PostgreSQL cannot be told whom to follow and wait for: {error}"),
+            Err(error) if !again => tracing::error!("cannot write PostgreSQL's replication settings: {error}"),
             Ok(_) | Err(_) => {}
         }
     }
@@ -357,7 +359,7 @@ impl Shell {
             let (ledger, inputs) = (self.parts.ledger.clone(), self.inputs.clone());
             self.jobs.spawn(async move {
                 let read = ledger.with(Ledger::read).await;
-                // the loop has ended where nobody takes it
+                // Sending fails only if the loop has ended.
                 let _ = inputs.send(Input::Read(read)).await;
             });
         }
@@ -379,13 +381,13 @@ impl Shell {
         self.guard.order(ToGuard::Allow(until));
     }
 
-    /// Does what is to be done, in order, and answers whoever waited for it.
+    /// Executes pending effects in order, then replies to the waiting callers.
     async fn work(&mut self) {
         while let Some(effect) = self.todo.front().copied() {
             if let Err(error) = self.run_one(effect).await {
-                tracing::error!("the disk does not take the newest epoch, and nothing goes on before it does: {error}");
+                tracing::error!("cannot persist the newest epoch; the agent is blocked until it can: {error}");
                 if matches!(self.machine.postgres, Postgres::Primary(mine) if mine != self.machine.seen) {
-                    // Its gate is shut, but jobs on this machine would go on committing (rule 6).
+                    // The gate is closed, but local jobs would keep committing (rule 6).
                     self.stop();
                 }
                 return;
@@ -394,10 +396,10 @@ impl Shell {
         }
         let word = self.machine.word(clock::now());
         for asker in self.askers.drain(..) {
-            // who waits no longer needs no word
+            // The caller may have stopped waiting.
             let _ = asker.send(word);
         }
-        // to whom nothing was confirmed it is refused
+        // Dropping the senders refuses every hold request that was not confirmed.
         self.callers.clear();
     }
 
@@ -408,7 +410,7 @@ impl Shell {
                 let kept = tokio::task::spawn_blocking(move || seals.keep(stamp)).await;
                 return kept.unwrap_or_else(|error| Err(io::Error::other(error)));
             }
-            // the gate was shown it
+            // Already done by publishing the state to the gate.
             Effect::Cut => {}
             Effect::Stop => self.stop(),
             Effect::ShutDown => self.shut_down(),
@@ -417,7 +419,7 @@ impl Shell {
             Effect::StartPrimary => match self.parts.folder.to_primary() {
                 Ok(()) => self.guard.order(ToGuard::Start(Some(self.until))),
                 Err(error) => {
-                    tracing::error!("no primary can be started here: {error}");
+                    tracing::error!("cannot start PostgreSQL as primary: {error}");
                     self.later(Input::Event(Event::Stopped));
                 }
             },
@@ -442,7 +444,7 @@ impl Shell {
                             let (stamp, sent) = (call.stamp, call.sent);
                             let _ = inputs.send(Input::Event(Event::Confirmed { from: member, stamp, sent })).await;
                         }
-                        Err(why) => tracing::warn!(%member, why, "a member does not confirm while the store is away"),
+                        Err(why) => tracing::warn!(%member, why, "a member did not confirm this primary while the store is unavailable"),
                     }
                 });
             }),

@@ -1,4 +1,4 @@
-//! What PostgreSQL says of itself, at its own socket.
+//! Queries the local PostgreSQL's state over its Unix socket.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,16 +12,16 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
-/// For an answer. A PostgreSQL whose disk stands still is given the time that a lease has.
+/// Query timeout. It equals a lease, which is how long a PostgreSQL with a stalled disk is given.
 const ANSWER: Duration = Duration::from_secs(3);
-/// Between two readings of a standby's position.
+/// Interval between readings of a standby's position.
 const READING: Duration = Duration::from_millis(20);
-/// So many equal ones show that its receiver has emptied its socket.
+/// This many equal readings show that the WAL receiver has drained its socket.
 const SETTLED: usize = 5;
-/// Readings until a position counts though it still grows.
+/// Maximum number of readings before a position is accepted although it is still advancing.
 const READINGS: usize = 20;
 
-/// Waits for nobody itself: a primary without standbys must still show that it lives.
+/// Heartbeats commit locally, because a primary without standbys must still prove that it is alive.
 const PREPARE: &str = "set synchronous_commit = local; set client_min_messages = warning; \
     create schema if not exists tidegate; \
     create table if not exists tidegate.heartbeat (one bool primary key default true check (one), at int8 not null)";
@@ -34,48 +34,49 @@ const STANDBYS: &str = "select pg_is_in_recovery()::text, pg_current_wal_flush_l
 const REPLICA: &str = "select pg_last_wal_receive_lsn()::text, pg_last_wal_replay_lsn()::text, \
     (select system_identifier::text from pg_control_system()), \
     (select max(left(name, 8)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$') where pg_is_in_recovery()";
-/// The wait events are those of the manual's section 28.2.3.
+/// The wait events are documented in section 28.2.3 of the PostgreSQL manual.
 const RECOVERY: &str = "select exists (select from pg_stat_wal_receiver where status = 'streaming'), \
     exists (select from pg_stat_activity where backend_type = 'startup' \
         and wait_event in ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream'))";
 
-/// What a standby is busy with.
+/// A standby's recovery state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Recovery {
-    /// It receives a primary's log.
+    /// Receiving WAL from a primary.
     Streams,
-    /// It works through what it has.
+    /// Replaying WAL that it already has.
     Replays,
-    /// It has replayed all, and gets no more.
+    /// Has replayed everything and is receiving nothing.
     Starves,
 }
 
-/// What went wrong, for people.
+/// An error message for the operator.
 pub(super) type Trouble = String;
 
 fn trouble(error: &tokio_postgres::Error) -> Trouble {
-    // its own words are `db error`
+    // A database error displays only as `db error`, so format its code and message.
     error
         .as_db_error()
         .map_or_else(|| error.to_string(), |error| format!("{}: {}", error.code().code(), error.message()))
 }
 
-/// How PostgreSQL is reached behind the gate.
+/// Direct connection settings for PostgreSQL, bypassing the gate.
 #[derive(Debug, Clone)]
 pub struct Sql {
-    /// The folder of its socket.
+    /// Socket directory.
     pub run: PathBuf,
     /// The agent's own role.
     pub role: String,
-    /// How each member calls itself.
+    /// Member ids by `application_name`.
     pub names: BTreeMap<String, MemberId>,
-    /// For how many standbys a write is meant to wait.
+    /// Number of standbys that a write should wait for.
     pub quorum: u8,
-    /// The connection that the last question left.
+    /// The idle connection left by the last query.
     pub spare: Spare,
 }
 
-/// A connection between two questions. A new one is a new process with cold caches, and writers wait for several answers in a row.
+/// A cached connection. Reconnecting forks a process with cold caches, and during a failover writers wait for several
+/// queries in a row.
 #[derive(Debug, Clone, Default)]
 pub struct Spare(Arc<Mutex<Option<Line>>>);
 
@@ -85,35 +86,36 @@ impl Spare {
     }
 }
 
-/// A connection, which ends when it is dropped.
+/// A connection, closed on drop.
 #[derive(Debug)]
 pub(super) struct Line {
     client: Client,
-    /// A question was given up: the next would wait behind it.
+    /// A query timed out, so the next one would queue behind it.
     hangs: AtomicBool,
     _connection: JoinSet<()>,
 }
 
-/// One look at a primary.
+/// One reading of a primary's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Reading {
     sample: Sample,
-    /// For whom writes may wait: by its configuration, or by one that some processes still have.
+    /// Standbys that writes may wait for, under the current configuration or one that some backends still have.
     waits_for: Members,
-    /// How far the standbys are that stream from it.
+    /// Flush positions of the streaming standbys.
     standbys: [Option<Lsn>; 64],
-    /// `ALTER SYSTEM` goes before the agent's file, and `synchronous_commit` is the owner's.
+    /// The synchronous settings are not in effect: `ALTER SYSTEM` overrides the agent's file, and the owner controls
+    /// `synchronous_commit`.
     overridden: bool,
 }
 
 impl Reading {
-    /// What a first look says: how far it is, and nothing of others.
+    /// Observations from a first reading: the position, but nothing about standbys.
     pub(super) fn alone(&self) -> Senses {
         Senses { sample: Some(self.sample), overridden: self.overridden, ..Senses::default() }
     }
 
-    /// What this and the look `before` it say together: the standbys hold now what the primary had written then, and so all that was
-    /// acknowledged while it waited for them as it did then.
+    /// Observations from this reading and the previous one. A standby has caught up if it now has everything written at
+    /// `before`, and so every write acknowledged under the settings of that time.
     pub(super) fn since(&self, before: &Self) -> Senses {
         let written = before.sample.position.lsn;
         let has = |m: &u8| self.standbys[usize::from(*m)].is_some_and(|lsn| lsn >= written);
@@ -131,7 +133,7 @@ impl Sql {
         self.connect_to("postgres").await
     }
 
-    /// The spare connection, or a new one. Only one that has answered all is put back.
+    /// Takes the cached connection or opens a new one. Callers return it only if all its queries completed.
     pub(super) async fn line(&self) -> Result<Line, Trouble> {
         match self.spare.swap(None).filter(|line| !line.client.is_closed() && !line.hangs.load(Ordering::Relaxed)) {
             Some(line) => Ok(line),
@@ -139,7 +141,7 @@ impl Sql {
         }
     }
 
-    /// How far the standby is that runs here.
+    /// The local standby's position.
     pub(super) async fn replica(&self) -> Result<Option<Replica>, Trouble> {
         let line = self.line().await?;
         let replica = line.replica().await?;
@@ -159,13 +161,13 @@ impl Sql {
         let (client, connection) = config.connect(NoTls).await.map_err(|error| trouble(&error))?;
         let mut task = JoinSet::new();
         task.spawn(async move {
-            // whoever waits for an answer hears of it
+            // A pending query reports the error.
             let _ = connection.await;
         });
         Ok(Line { client, hangs: AtomicBool::new(false), _connection: task })
     }
 
-    /// How far the standby is that runs here, once it grows no more.
+    /// The local standby's position, once it has stopped advancing.
     pub(super) async fn settled(&self) -> Result<Option<Replica>, Trouble> {
         let line = self.line().await?;
         let (mut last, mut equal) = (None, 0);
@@ -184,7 +186,8 @@ impl Sql {
             sleep(READING).await;
         }
         self.spare.swap(Some(line));
-        // One that was started anew knows how much it holds only when it has replayed it: too low a figure would elect another.
+        // A restarted standby knows how much WAL it has only after replaying it. Reporting too little could elect
+        // another member.
         Ok(last.filter(|replica| replica.received >= replica.replayed))
     }
 
@@ -193,15 +196,15 @@ impl Sql {
         names.filter_map(|name| self.names.get(name)).copied().collect()
     }
 
-    /// Writes a heartbeat and looks around. None: it takes no writes.
+    /// Writes a heartbeat and reads the replication state. Returns `None` if PostgreSQL is in recovery.
     pub(super) async fn beat(&self, line: &Line, now: Wall) -> Result<Option<Reading>, Trouble> {
         let heartbeat = format!(
             "insert into tidegate.heartbeat (at) values ({}) on conflict (one) do update set at = excluded.at",
             now.0
         );
-        // On their own: within one transaction the second would not see the first on the disk.
+        // Use separate transactions, or the second would not see the first one flushed.
         line.ask(&heartbeat).await?;
-        let row = line.ask(STANDBYS).await?.ok_or("no answer")?;
+        let row = line.ask(STANDBYS).await?.ok_or("the query returned no row")?;
         if row.get(0) != Some("false") {
             return Ok(None);
         }
@@ -229,7 +232,7 @@ impl Sql {
     }
 }
 
-/// `0/65B8A90`.
+/// Parses an LSN such as `0/65B8A90`.
 pub(super) fn lsn(text: &str) -> Option<Lsn> {
     let (high, low) = text.split_once('/')?;
     let part = |digits| u64::from_str_radix(digits, 16).ok();
@@ -237,23 +240,23 @@ pub(super) fn lsn(text: &str) -> Option<Lsn> {
 }
 
 impl Line {
-    /// Runs a statement and gives its first row.
+    /// Runs a statement and returns its first row.
     pub(super) async fn ask(&self, statement: &str) -> Result<Option<SimpleQueryRow>, Trouble> {
         let answer = timeout(ANSWER, self.client.simple_query(statement)).await;
         self.hangs.fetch_or(answer.is_err(), Ordering::Relaxed);
-        let answer = answer.map_err(|_| format!("no answer within {ANSWER:?}"))?.map_err(|error| trouble(&error))?;
+        let answer = answer.map_err(|_| format!("no response within {ANSWER:?}"))?.map_err(|error| trouble(&error))?;
         Ok(answer.into_iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
         }))
     }
 
-    /// Runs a statement that may take long.
+    /// Runs a statement without a timeout.
     pub(super) async fn tell(&self, statement: &str) -> Result<(), Trouble> {
         self.client.batch_execute(statement).await.map_err(|error| trouble(&error))
     }
 
-    /// Whether it takes writes. What a heartbeat needs is there then.
+    /// Returns whether PostgreSQL accepts writes, and if so creates the heartbeat table.
     pub(super) async fn prepare(&self) -> Result<bool, Trouble> {
         let row = self.ask("select pg_is_in_recovery()::text").await?;
         if row.is_none_or(|row| row.get(0) != Some("false")) {
@@ -263,7 +266,7 @@ impl Line {
     }
 
     pub(super) async fn recovery(&self) -> Result<Recovery, Trouble> {
-        let row = self.ask(RECOVERY).await?.ok_or("no answer")?;
+        let row = self.ask(RECOVERY).await?.ok_or("the query returned no row")?;
         Ok(match (row.get(0), row.get(1)) {
             (Some("t"), _) => Recovery::Streams,
             (_, Some("t")) => Recovery::Starves,
@@ -273,7 +276,7 @@ impl Line {
 
     pub(super) async fn replica(&self) -> Result<Option<Replica>, Trouble> {
         let Some(row) = self.ask(REPLICA).await? else { return Ok(None) };
-        // A copy from before the first heartbeat has no such table.
+        // A copy taken before the first heartbeat lacks the table.
         let beat = self.ask("select at::text from tidegate.heartbeat").await.ok().flatten();
         let heartbeat = beat.and_then(|row| row.get(0)?.parse().ok()).map(Wall);
         let timeline = row.get(3).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("no timeline")?;
@@ -301,7 +304,7 @@ mod tests {
         let both: Members = [B, MemberId(2)].into_iter().collect();
         let before = reading(100, both, 90);
         let senses = reading(200, Members::only(B), 100).since(&before);
-        assert_eq!((senses.caught_up, senses.waits_for), (Members::only(B), both), "then it still waited for both");
+        assert_eq!((senses.caught_up, senses.waits_for), (Members::only(B), both), "at the earlier reading it still waited for both");
         assert!(reading(200, both, 99).since(&before).caught_up.is_empty());
     }
 

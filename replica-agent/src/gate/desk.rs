@@ -1,4 +1,4 @@
-//! What the doors know of the agent, and the word to the sessions when that changes.
+//! The agent's state as seen by the gate, with change notifications for sessions.
 
 use super::wire::Refused;
 use crate::clock;
@@ -7,32 +7,31 @@ use std::sync::Arc;
 use tidegate_failover::core::agent::{Agent, Closed, Door, Session};
 use tokio::sync::watch;
 
-/// Written by the agent alone, read by every session before each reply. Whoever writes it tells others of the change afterwards:
-/// so no reply is relayed once a driver has heard that the lease was dropped.
+/// Written only by the agent, and read by every session before each reply. The agent updates it before reporting a
+/// change to anyone else, so no reply is relayed after a coordinator learns that the lease was dropped.
 #[derive(Debug)]
 pub struct Desk {
     agent: ArcSwap<Agent>,
-    /// Where writers are served now, for people.
+    /// Name and address of the current primary, for error hints.
     primary: ArcSwap<Option<String>>,
-    /// Rises when a session may have lost its leave.
+    /// Incremented when a session may have lost permission to continue.
     changes: watch::Sender<u64>,
 }
 
 impl Desk {
-    /// As `agent` is now.
     #[must_use]
     pub fn new(agent: Agent) -> Self {
         Self { agent: ArcSwap::from_pointee(agent), primary: ArcSwap::default(), changes: watch::Sender::new(0) }
     }
 
-    /// The agent is like this from now on. Sessions that it no longer stands for are closed.
+    /// Publishes the agent's new state. Sessions that it no longer permits are closed.
     pub fn show(&self, agent: &Agent) {
         let whom = |agent: &Agent| {
             (agent.postgres, agent.seen, agent.led, agent.hands_over, agent.lease.map(|lease| lease.stamp))
         };
         let begun = clock::now();
         let before = self.agent.swap(Arc::new(agent.clone()));
-        // Each span is told at its widest, so that an auditor can lay those of all members side by side.
+        // Log each open interval at its widest, so that an audit can check all members' intervals for overlap.
         if before.lease.map(|lease| lease.stamp) != agent.lease.map(|lease| lease.stamp) {
             if let Some(lease) = before.lease {
                 tracing::info!(epoch = %lease.stamp.epoch, boottime_ns = lease.until.min(clock::now()).0, "the gate closes");
@@ -46,13 +45,13 @@ impl Desk {
         }
     }
 
-    /// The agent as it was shown last.
+    /// The most recently published state.
     #[must_use]
     pub fn agent(&self) -> Arc<Agent> {
         self.agent.load_full()
     }
 
-    /// Who serves writers, as people should call it.
+    /// Sets the primary that error hints name.
     pub fn name_primary(&self, primary: Option<String>) {
         self.primary.store(Arc::new(primary));
     }
@@ -65,7 +64,7 @@ impl Desk {
         self.agent.load().passes(session, clock::now())
     }
 
-    /// Ends when `session` has lost its leave and the agent knows.
+    /// Completes once a published state no longer permits `session`.
     pub(super) async fn cut(&self, session: &Session) {
         let mut changes = self.changes.subscribe();
         while self.passes(session) {
@@ -75,20 +74,20 @@ impl Desk {
         }
     }
 
-    /// For who comes to a closed door: drivers go on to the next host of their list.
+    /// The error for a new connection to a closed gate. Client libraries respond by trying their next host.
     fn closed(&self, closed: Closed) -> Refused {
         self.led(Refused::new("57P03", format!("the gate is closed: {closed}")))
     }
 
-    /// For who was inside. What became of a statement without an answer is not known.
+    /// The error for an established session. The outcome of any unanswered statement is unknown.
     pub(super) fn sent_away(&self) -> Refused {
-        self.led(Refused::new("57P01", "terminating connection: this member may not answer writers any more"))
+        self.led(Refused::new("57P01", "terminating connection: this member may no longer serve writers"))
     }
 
     fn led(&self, refused: Refused) -> Refused {
         match &**self.primary.load() {
             Some(primary) => refused.hint(format!("The primary is {primary}.")),
-            None => refused.hint("There is no primary now; one is chosen within seconds where that is safe."),
+            None => refused.hint("There is currently no primary. One is elected within seconds if that is safe."),
         }
     }
 }

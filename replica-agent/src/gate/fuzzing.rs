@@ -1,15 +1,16 @@
-//! Doors for fuzzers, and the test that runs their corpus again. Behind the feature `fuzzing`: no program has it.
+//! Fuzzing entry points, and a test that replays their corpus. Behind the `fuzzing` feature, so not part of any binary.
 //!
-//! Each takes any bytes, says whether they were taken, and fails by a panic alone.
+//! Each accepts arbitrary bytes, returns whether they were valid, and signals a bug by panicking.
 
 use super::wire::{self, Frames, Opening};
 
-/// What a client sends first, with its length. A refusal is one whole message, whatever of the packet it quotes.
+/// Parses a client's first packet, including its length. An error must be one complete message, whatever part of the
+/// packet it quotes.
 pub fn opening(data: &[u8]) -> bool {
     let Some((length, rest)) = data.split_first_chunk::<4>() else { return false };
     match wire::rest_of(*length).and_then(|length| rest.get(..length).map(wire::opening).transpose()) {
         Ok(Some(Opening::Session(asked))) => {
-            assert!(!asked.user.contains(&0), "PostgreSQL would read another role than {:?}", asked.user);
+            assert!(!asked.user.contains(&0), "PostgreSQL would read a different role than {:?}", asked.user);
             true
         }
         Ok(other) => other.is_some(),
@@ -20,7 +21,8 @@ pub fn opening(data: &[u8]) -> bool {
     }
 }
 
-/// What PostgreSQL sends. However it is cut, its messages end at the same places. Taken are whole messages.
+/// Parses PostgreSQL's output, which must give the same message boundaries however it is chunked. Valid input consists
+/// of complete messages.
 pub fn frames(data: &[u8]) -> bool {
     let read = |size: usize| {
         let mut frames = Frames::default();

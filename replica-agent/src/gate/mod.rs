@@ -1,7 +1,7 @@
-//! The gate: three doors, behind which PostgreSQL can be reached by a unix socket alone.
+//! The gate: a proxy with three ports in front of a PostgreSQL that listens only on a Unix socket.
 //!
-//! Owns connections and the bounds on them. Who may pass is the agent's word ([`Desk`]), asked before each forward and again after
-//! each reply, before it is relayed. Refuses to look at statements.
+//! It enforces connection limits and checks the agent's state ([`Desk`]) before forwarding each request and again
+//! before relaying each reply. It never inspects statements.
 
 mod desk;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -31,55 +31,56 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use wire::Refused;
 
-/// After a connection could not be accepted for want of files or memory.
+/// Delay after `accept` fails for lack of file descriptors or memory.
 const SPENT: Duration = Duration::from_millis(50);
 
-/// What a gate is set to.
+/// Gate configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// PostgreSQL's unix socket.
     pub socket: PathBuf,
-    /// Sessions at one time, over all doors. PostgreSQL has a limit of its own.
+    /// Maximum concurrent writer and reader sessions. PostgreSQL has its own limit.
     pub sessions_max: usize,
-    /// Threads that serve them. One adds the least to a query.
+    /// Number of serving threads. A single thread adds the least latency.
     pub threads: usize,
-    /// Roles that PostgreSQL lets in without a password because of who is at its socket: that is the gate.
+    /// Roles that PostgreSQL admits by peer authentication. The gate rejects them, because it is the peer on the
+    /// socket.
     pub own_roles: Vec<String>,
-    /// Clients of other machines may come in without a password. To PostgreSQL all are `local`, whom it often trusts.
+    /// Admit remote clients without a password. PostgreSQL sees every client as `local`, which is often set to `trust`.
     pub trusts_network: bool,
-    /// With it TLS is spoken, and plain text is for this machine alone.
+    /// If set, TLS is offered, and plaintext is accepted only from loopback.
     pub tls: Option<Arc<ServerConfig>>,
 }
 
-/// What happened at the doors since the start.
+/// Gate counters since startup.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Sessions that were let in.
+    /// Sessions admitted.
     pub admitted: AtomicU64,
-    /// Connections that were refused before PostgreSQL heard of them.
+    /// Connections refused before reaching PostgreSQL.
     pub refused: AtomicU64,
-    /// Sessions that lost their leave.
+    /// Sessions terminated because this member may no longer serve them.
     pub cut: AtomicU64,
-    /// Bytes of replies that PostgreSQL gave and no client was shown.
+    /// Bytes of PostgreSQL's replies that were withheld from clients.
     pub held_back: AtomicU64,
 }
 
-/// Sessions at the standbys' door: two for each of 64 members, as a base backup takes.
+/// Session limit of the replication port: two for each of 64 members, as a base backup needs.
 const STANDBYS_MAX: usize = 128;
 
-/// Doors that are served. They close when it is dropped, and their sessions end.
+/// Handle to the open ports. Dropping it closes them and ends their sessions.
 #[derive(Debug)]
 pub struct Open(watch::Sender<()>);
 
-/// The doors of one member.
+/// One member's gate.
 pub struct Gate {
     settings: Settings,
     desk: Arc<Desk>,
     counts: Counts,
     room: Semaphore,
-    /// Apart, so that clients cannot keep out the standbys for which their own commits wait.
+    /// A separate limit, so that clients cannot lock out the standbys that their own commits wait for.
     standbys: Semaphore,
-    /// That of the settings, or what has replaced it.
+    /// The current TLS configuration, which reloads may replace.
     tls: ArcSwapOption<ServerConfig>,
 }
 impl std::fmt::Debug for Gate {
@@ -89,7 +90,7 @@ impl std::fmt::Debug for Gate {
 }
 
 impl Gate {
-    /// A gate without a door.
+    /// Creates a gate with no open ports.
     #[must_use]
     pub fn new(settings: Settings, desk: Arc<Desk>) -> Self {
         let room = Semaphore::new(settings.sessions_max.min(Semaphore::MAX_PERMITS));
@@ -97,28 +98,27 @@ impl Gate {
         Self { settings, desk, counts: Counts::default(), room, standbys: Semaphore::new(STANDBYS_MAX), tls }
     }
 
-    /// Shows new clients the certificate that stands in `file`, whenever that changes. It never ends.
+    /// Reloads the certificate for new clients whenever `file` changes. Never returns.
     pub async fn follow(self: Arc<Self>, file: PathBuf) {
         tidegate_identity::follow(file, move |text| tls::of_pem(text).map(|config| self.tls.store(Some(config)))).await;
     }
 
-    /// What happened at its doors.
     #[must_use]
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// Sessions of writers and readers that are open now.
+    /// Number of open writer and reader sessions.
     #[must_use]
     pub fn sessions(&self) -> usize {
         self.settings.sessions_max.saturating_sub(self.room.available_permits())
     }
 
-    /// Serves these doors on threads of their own until what is given back is dropped: traffic must not delay the agent, nor the agent
-    /// a query.
+    /// Serves these ports until the returned handle is dropped. They get their own threads, so that traffic and the
+    /// agent cannot delay each other.
     ///
     /// # Errors
-    /// When the system has no thread or no file left.
+    /// If no thread or file descriptor is available.
     pub fn open(self: &Arc<Self>, doors: &BTreeMap<Door, StdListener>) -> io::Result<Open> {
         let open = Open(watch::Sender::new(()));
         for _ in 0..self.settings.threads.max(1) {
@@ -130,7 +130,7 @@ impl Gate {
                 runtime.block_on(async {
                     tokio::select! {
                         served = gate.serve(mine) => if let Err(error) = served {
-                            tracing::error!(%error, "the doors cannot be served");
+                            tracing::error!(%error, "cannot serve the gate's ports");
                         },
                         _ = until.changed() => {}
                     }
@@ -159,7 +159,7 @@ impl Gate {
                     sessions.spawn(async move { gate.visit(door, client, from).await });
                 }
                 Err(error) => {
-                    tracing::warn!(?door, %error, "a connection could not be accepted");
+                    tracing::warn!(?door, %error, "cannot accept a connection");
                     tokio::time::sleep(SPENT).await;
                 }
             }
@@ -176,20 +176,20 @@ impl Gate {
                 self.counts.refused.fetch_add(1, Ordering::Relaxed);
                 tracing::debug!(?door, %from, %refused, "refused");
             }
-            Err(Left::Cut) => tracing::info!(?door, %from, "a session lost its leave"),
-            Err(Left::Gone(error)) => tracing::debug!(?door, %from, %error, "a connection broke"),
+            Err(Left::Cut) => tracing::info!(?door, %from, "session terminated: this member may no longer serve it"),
+            Err(Left::Gone(error)) => tracing::debug!(?door, %from, %error, "connection lost"),
         }
     }
 }
 
-/// Why a client did not leave of itself.
+/// Reason that a session ended other than by a normal close.
 #[derive(Debug)]
 enum Left {
-    /// It was told so.
+    /// The client was sent this error.
     Refused(Refused),
-    /// This member no longer stands for it.
+    /// This member may no longer serve the session.
     Cut,
-    /// The connection broke, at either end.
+    /// The connection failed at either end.
     Gone(io::Error),
 }
 impl From<io::Error> for Left {

@@ -1,7 +1,7 @@
-//! One connection, from its first byte to its last.
+//! Handles one client connection.
 //!
-//! INVARIANT: whatever PostgreSQL says is relayed only if this member stands for the session after it was read:
-//! `a_reply_whose_lease_has_gone_is_held_back` in the tests beside this file.
+//! INVARIANT: a reply from PostgreSQL is relayed only if this member may still serve the session after the reply was
+//! read. Tested by `a_reply_whose_lease_has_gone_is_held_back`.
 
 use super::wire::{self, Asked, Frames, Opening, Refused};
 use super::{Gate, Left, STANDBYS_MAX};
@@ -17,16 +17,16 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-/// Until a client has said what it wants, TLS included.
+/// Time allowed for a client's startup, including the TLS handshake.
 const OPENING: Duration = Duration::from_secs(10);
-/// For a last word to a client that may not listen.
+/// Time allowed for sending a final error to a client that may not be reading.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// What a session holds in each direction, in bytes.
+/// Buffer size per direction, in bytes.
 const BUFFER: usize = 16 * 1024;
 
 type Client = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// A client that has just come.
+/// A newly accepted client.
 pub(super) struct Visit<'a> {
     pub(super) gate: &'a Gate,
     pub(super) door: Door,
@@ -34,7 +34,8 @@ pub(super) struct Visit<'a> {
     pub(super) is_full: bool,
 }
 
-/// An idle client whose machine is gone gives up its locks within 25 s. PostgreSQL cannot see to that behind a unix socket (tcp(7)).
+/// Releases the locks of an idle client whose host is gone within 25 s. PostgreSQL cannot do this behind a Unix socket
+/// (see tcp(7)).
 fn keep_alive(client: &TcpStream) -> nix::Result<()> {
     setsockopt(client, sockopt::KeepAlive, &true)?;
     setsockopt(client, sockopt::TcpKeepIdle, &10)?;
@@ -46,19 +47,19 @@ impl Visit<'_> {
     pub(super) async fn run(&self, client: TcpStream) -> Result<(), Left> {
         client.set_nodelay(true)?;
         keep_alive(&client).map_err(std::io::Error::from)?;
-        let late = || Refused::new("08P01", "no startup packet came in time");
+        let late = || Refused::new("08P01", "timed out waiting for the startup packet");
         let greeted = timeout(OPENING, self.greet(Either::Left(client))).await;
         let (mut client, packet, session) = greeted.unwrap_or_else(|_| Err(late().into()))?;
         let mut server = match UnixStream::connect(&self.gate.settings.socket).await {
             Ok(server) => server,
             Err(error) => {
-                let refused = Refused::new("57P03", format!("PostgreSQL does not answer behind the gate: {error}"));
+                let refused = Refused::new("57P03", format!("the gate cannot connect to PostgreSQL: {error}"));
                 return Err(refuse(&mut client, refused).await);
             }
         };
         server.write_all(&packet).await?;
         let Some(session) = session else {
-            // PostgreSQL answers a request to cancel by closing the connection.
+            // PostgreSQL responds to a cancel request by closing the connection.
             let _ = timeout(FAREWELL, server.read_u8()).await;
             return Ok(());
         };
@@ -70,16 +71,17 @@ impl Visit<'_> {
         self.relay(session, client, server).await
     }
 
-    /// Reads until a packet has come that is for PostgreSQL. Without a session it is a request to cancel.
+    /// Negotiates encryption and returns the first packet meant for PostgreSQL. No session means that it is a cancel
+    /// request.
     async fn greet(&self, mut client: Client) -> Result<(Client, Vec<u8>, Option<Session>), Left> {
-        // At most one request for each kind of encryption comes before the rest.
+        // At most one request for each kind of encryption precedes the startup packet.
         for _ in 0..3 {
             let (packet, opening) = match first_words(&mut client).await {
                 Err(Left::Refused(refused)) => return Err(refuse(&mut client, refused).await),
                 read => read?,
             };
             client = match (opening, self.gate.tls.load_full(), client) {
-                // Exactly one packet was read: nothing that came in plain text is taken for a part of what follows.
+                // Exactly one packet was read, so no buffered plaintext can be mistaken for TLS data.
                 (Opening::Tls, Some(tls), Either::Left(mut plain)) => {
                     plain.write_all(b"S").await?;
                     Either::Right(Box::new(TlsAcceptor::from(tls).accept(plain).await?))
@@ -97,25 +99,25 @@ impl Visit<'_> {
                 }
             };
         }
-        Err(refuse(&mut client, Refused::new("08P01", "encryption was asked for again and again")).await)
+        Err(refuse(&mut client, Refused::new("08P01", "too many encryption requests")).await)
     }
 
     fn admit(&self, is_plain: bool, asked: &Asked) -> Result<Session, Refused> {
         if self.gate.settings.tls.is_some() && is_plain && !self.from.ip().is_loopback() {
             return Err(
-                Refused::new("28000", "plain text is spoken on this machine alone").hint("Say sslmode=require.")
+                Refused::new("28000", "plaintext connections are only accepted from loopback").hint("Connect with sslmode=require.")
             );
         }
-        // PostgreSQL would see the agent itself.
+        // PostgreSQL would authenticate this client as the agent.
         if self.gate.settings.own_roles.iter().any(|own| own.as_bytes() == asked.user) {
-            return Err(Refused::new("28000", "this role is the agent's own, and does not pass the gate"));
+            return Err(Refused::new("28000", "this role is reserved for the agent and cannot connect through the gate"));
         }
         asked.wants.may_use(self.door)?;
         let session = self.gate.desk.admit(self.door)?;
         if self.is_full {
             let most = if self.door == Door::Replication { STANDBYS_MAX } else { self.gate.settings.sessions_max };
             return Err(
-                Refused::new("53300", "sorry, too many clients already").hint(format!("The gate takes {most}."))
+                Refused::new("53300", "sorry, too many clients already").hint(format!("The gate allows {most} sessions."))
             );
         }
         Ok(session)
@@ -143,7 +145,7 @@ impl Visit<'_> {
         left
     }
 
-    /// What the client says. Looking at the lease here is a courtesy: less to undo later.
+    /// Forwards client data. The lease check here is only an optimisation that leaves less to undo.
     async fn forward<R, W>(&self, session: &Session, from: &mut R, to: &mut W) -> Result<(), Left>
     where
         R: AsyncRead + Unpin,
@@ -162,7 +164,7 @@ impl Visit<'_> {
         }
     }
 
-    /// What PostgreSQL says. It was read when the lease still ran, or it is not relayed.
+    /// Relays PostgreSQL's replies, but only those read while the lease was still valid.
     async fn answer<R, W>(&self, session: &Session, from: &mut R, to: &mut W, told: &mut Told) -> Result<(), Left>
     where
         R: AsyncRead + Unpin,
@@ -178,7 +180,8 @@ impl Visit<'_> {
                 self.gate.counts.held_back.fetch_add(read as u64, Ordering::Relaxed);
                 return Err(Left::Cut);
             }
-            // What is refused is not told: a last word may follow what was.
+            // Update a copy, so that rejected bytes leave the state unchanged and a final error can follow what was
+            // already sent.
             let mut frames = told.frames;
             frames.take(&buffer[..read])?;
             told.frames = frames;
@@ -190,22 +193,22 @@ impl Visit<'_> {
     }
 }
 
-/// How far the client was told what PostgreSQL said.
+/// Progress of relaying PostgreSQL's output to the client.
 #[derive(Default)]
 struct Told {
     frames: Frames,
-    /// A part of the last bytes may not be out.
+    /// The last write may be incomplete.
     is_writing: bool,
 }
 impl Told {
-    /// Whether another message may follow.
+    /// Whether the stream is at a message boundary.
     fn may_go_on(&self) -> bool {
         !self.is_writing && self.frames.is_between()
     }
 }
 
-/// Relays PostgreSQL's request for a password, or its refusal. Until then nothing of the client is forwarded: a statement that it sent
-/// along would run though its answer were held back.
+/// Relays PostgreSQL's password request or error. Nothing from the client is forwarded until then, because a pipelined
+/// statement would run even if its reply were withheld.
 async fn challenge(server: &mut UnixStream, client: &mut Client) -> Result<(), Left> {
     loop {
         let (kind, length) = (server.read_u8().await?, server.read_u32().await?.to_be_bytes());
@@ -214,19 +217,19 @@ async fn challenge(server: &mut UnixStream, client: &mut Client) -> Result<(), L
         server.read_exact(&mut message[5..]).await?;
         if message == wire::TRUSTED {
             let refused =
-                Refused::new("28000", "PostgreSQL would let a client of another machine in without a password");
-            return Err(refuse(client, refused.hint("Say scram-sha-256 for `local` in pg_hba.conf.")).await);
+                Refused::new("28000", "PostgreSQL would admit a remote client without a password");
+            return Err(refuse(client, refused.hint("Use scram-sha-256 for `local` in pg_hba.conf.")).await);
         }
         client.write_all(&message).await?;
         client.flush().await?;
-        // A word on the protocol's version may come first.
+        // A protocol version negotiation may come first.
         if matches!(kind, b'R' | b'E') {
             return Ok(());
         }
     }
 }
 
-/// The packet with which a connection begins, its length included.
+/// Reads an opening packet, including its length.
 async fn first_words(client: &mut Client) -> Result<(Vec<u8>, Opening), Left> {
     let mut length = [0; 4];
     client.read_exact(&mut length).await?;
@@ -242,15 +245,15 @@ async fn refuse(client: &mut Client, refused: Refused) -> Left {
     Left::Refused(refused)
 }
 
-/// Says why, if the client still listens.
+/// Sends a final error, if the client is still reading.
 async fn farewell(client: &mut Client, refused: &Refused) {
-    // What is left unread would make the system throw the words away.
+    // Drain the input, because closing with unread data resets the connection and discards the error.
     let words = async {
         client.write_all(&refused.bytes()).await?;
         client.shutdown().await?;
         copy(client, &mut sink()).await
     };
-    // whoever has gone needs no words
+    // The client may already be gone.
     let _ = timeout(FAREWELL, words).await;
 }
 
@@ -258,7 +261,7 @@ async fn farewell(client: &mut Client, refused: &Refused) {
 mod tests {
     use super::*;
 
-    /// What a stranger hears where PostgreSQL begins so, and whether it may go on.
+    /// Returns what a remote client receives when PostgreSQL starts with `said`, and whether it may continue.
     async fn heard(said: &[u8]) -> (Vec<u8>, bool) {
         let door = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut stranger = TcpStream::connect(door.local_addr().unwrap()).await.unwrap();

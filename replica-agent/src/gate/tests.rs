@@ -1,4 +1,4 @@
-//! The gate before a PostgreSQL that the test plays, and the reading of its protocol.
+//! Tests the gate against a fake PostgreSQL, and the protocol parser.
 
 use super::wire::{Asked, Frames, Opening, Refused, Wants, opening, rest_of};
 use super::*;
@@ -33,7 +33,7 @@ fn sent(packet: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes()[..], packet].concat()
 }
 
-/// A gate before a PostgreSQL that the test plays.
+/// A gate in front of a PostgreSQL played by the test.
 struct Stand {
     gate: Arc<Gate>,
     desk: Arc<Desk>,
@@ -67,7 +67,7 @@ impl Stand {
         client.write_all(&sent(packet)).await.unwrap();
         client
     }
-    /// A client that is inside, and its PostgreSQL.
+    /// Opens an admitted session and returns its client and server ends.
     async fn inside(&self) -> (TcpStream, UnixStream) {
         let mut client = self.says(STARTUP).await;
         let (mut server, _) = self.postgres.accept().await.unwrap();
@@ -84,7 +84,7 @@ async fn exactly(from: &mut (impl AsyncReadExt + Unpin), bytes: usize) -> Vec<u8
     from.read_exact(&mut out).await.unwrap();
     out
 }
-/// All that comes until the end.
+/// Reads until the connection closes.
 async fn last_words(client: &mut TcpStream) -> String {
     let mut words = Vec::new();
     client.read_to_end(&mut words).await.unwrap();
@@ -122,7 +122,7 @@ async fn a_reply_whose_lease_has_gone_is_held_back() {
     let (mut client, mut server) = stand.inside().await;
     client.write_all(ASKED).await.unwrap();
     assert_eq!(exactly(&mut server, ASKED.len()).await, ASKED);
-    // Nobody tells the gate: the agent may be asleep. Time alone has to do.
+    // The gate is not notified, since the agent may be suspended. Expiry alone must be enough.
     while clock::now() <= until {
         tokio::time::sleep(Duration::from_nanos(until.0 - clock::now().0.min(until.0) + 1)).await;
     }
@@ -130,7 +130,7 @@ async fn a_reply_whose_lease_has_gone_is_held_back() {
     let words = last_words(&mut client).await;
     assert!(words.starts_with('E') && words.contains("C57P01|"), "{words}");
     assert_eq!(stand.gate.counts().held_back.load(Ordering::Relaxed), READY.len() as u64);
-    // A lease of a later epoch is no leave for a session of this one.
+    // A lease of a later epoch does not cover a session of this one.
     let (mut client, mut server) = {
         agent.lease = Some(Lease { stamp: stamp(5), until: clock::now() + Millis(60_000) });
         stand.desk.show(&agent);
@@ -158,7 +158,7 @@ async fn sessions_end_with_the_lease_and_are_told_who_is_primary() {
     assert_eq!(
         last_words(&mut midway).await,
         "",
-        "an error in the middle of a message would be taken for a part of it"
+        "an error sent mid-message would corrupt the stream"
     );
     assert_eq!(stand.gate.counts().cut.load(Ordering::Relaxed), 2);
     drop((server, halfway));
@@ -171,8 +171,8 @@ async fn who_comes_wrongly_hears_it_in_postgres_s_words() {
     let stand = Stand::new(standby(), Door::Reader);
     let log = b"\0\x03\0\0user\0repl\0replication\0true\0\0";
     for (packet, words) in [
-        (&log[..], "C0A000|Mstandbys are not served at this door|"),
-        (b"\0\x03\0\0user\0tidegate\0\0", "C28000|Mthis role is the agent's own"),
+        (&log[..], "C0A000|Mstandbys are not served on this port|"),
+        (b"\0\x03\0\0user\0tidegate\0\0", "C28000|Mthis role is reserved for the agent"),
         (b"\0\x02\0\0user\0anna\0\0", "C0A000|Munsupported frontend protocol 2.0"),
         (b"\0\x03\0\0user\0anna\0", "C08P01|Minvalid startup packet layout"),
     ] {
@@ -230,8 +230,8 @@ fn what_a_session_wants_is_read_as_postgres_reads_it() {
         assert_eq!(wants(bad), Err("22023"), "{bad}");
     }
     let twice = b"\0\x03\0\0replication\0database\0replication\0true\0\0";
-    assert_eq!(wanted(twice), Err("08P01"), "a log on which statements can be sent");
-    assert_eq!(wanted(b"\0\x03\0\0user\0a\0user\0tidegate\0\0"), Err("08P01"), "a role behind another");
+    assert_eq!(wanted(twice), Err("08P01"), "a duplicate could pass off an SQL session as physical replication");
+    assert_eq!(wanted(b"\0\x03\0\0user\0a\0user\0tidegate\0\0"), Err("08P01"), "a duplicate could hide the real role");
     for (wants, doors) in [(Wants::Log, [false, true, false]), (Wants::Changes, [true, false, true])] {
         assert_eq!([Door::Writer, Door::Replication, Door::Reader].map(|door| wants.may_use(door).is_ok()), doors);
     }
@@ -284,7 +284,7 @@ proptest! {
         }
     }
 
-    /// A session that PostgreSQL takes for one that may send statements never comes in at the door of standbys.
+    /// A session that PostgreSQL would allow to run SQL is never admitted on the replication port.
     #[test]
     fn a_parameter_list_is_taken_whole_or_not_at_all(
         names in prop::collection::vec(prop::sample::select(vec!["user", "replication", "options", ""]), 0..5),

@@ -1,90 +1,89 @@
-//! What the gate reads of PostgreSQL's protocol, version 3: how a connection opens, and where one message of the server ends.
+//! The parts of PostgreSQL's protocol (version 3) that the gate parses: opening packets and the server's message
+//! boundaries. Queries are never inspected.
 //!
-//! Sizes and layouts follow chapter "Frontend/Backend Protocol" of PostgreSQL's manual; where the manual leaves room, the server's
-//! own reading of a startup packet. Refuses to keep anything that it was not asked to: no query is looked at.
+//! Sizes and layouts follow the manual's "Frontend/Backend Protocol" chapter and, where that is ambiguous, the server's
+//! own parsing of startup packets.
 
 use std::fmt;
 use tidegate_failover::core::agent::Door;
 
-/// Bytes of a startup packet without its length, as PostgreSQL takes them.
+/// PostgreSQL's maximum startup packet size, excluding the length field.
 const STARTUP_MAX: usize = 10_000;
-/// Numbers in the place of a protocol version.
+/// Request codes that replace the protocol version.
 const CANCEL: u32 = 80_877_102;
 const TLS: u32 = 80_877_103;
 const GSS: u32 = 80_877_104;
-/// `3.0`; later minor versions are settled between client and server.
+/// Major version. Client and server negotiate the minor version.
 const VERSION: u32 = 3;
 
 /// The first packet of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Opening {
-    /// It asks whether TLS is spoken here. One byte answers, and another packet follows.
+    /// `SSLRequest`. It is answered with one byte, and another packet follows.
     Tls,
-    /// The same for encryption by Kerberos.
+    /// `GSSENCRequest`, handled the same way.
     Gss,
-    /// It asks to cancel what another connection does.
+    /// A request to cancel another connection's statement.
     Cancel,
-    /// A session begins.
+    /// A startup message.
     Session(Asked),
 }
 
-/// What a session asks for.
+/// The startup parameters that the gate needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Asked {
-    /// For what it comes.
+    /// Kind of session.
     pub wants: Wants,
-    /// As which role; empty: none was named, and PostgreSQL says so.
+    /// The role. If empty, none was given, and PostgreSQL reports the error.
     pub user: Vec<u8>,
 }
 
-/// What a session is for, by its parameter `replication`.
+/// Kind of session, from its `replication` parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wants {
-    /// Statements.
+    /// An ordinary SQL session.
     Statements,
-    /// The log as it is: what a standby asks for. No statement can be sent.
+    /// Physical replication, as used by standbys. It cannot run SQL.
     Log,
-    /// Changes, decoded. Statements can be sent too.
+    /// Logical replication. It can also run SQL.
     Changes,
 }
 
 impl Wants {
-    /// Whether it may come by this door.
+    /// Checks that this kind of session may use the port.
     ///
     /// # Errors
-    /// [`Refused`] says by which it should.
+    /// [`Refused`] names the correct port.
     pub fn may_use(self, door: Door) -> Result<(), Refused> {
         match (self, door) {
             (Self::Log, Door::Replication) | (Self::Statements | Self::Changes, Door::Writer | Door::Reader) => Ok(()),
             (Self::Log, Door::Writer | Door::Reader) => {
-                let refused = Refused::new("0A000", "standbys are not served at this door");
-                Err(refused.hint("let primary_conninfo name the agent's --replication address"))
+                let refused = Refused::new("0A000", "standbys are not served on this port");
+                Err(refused.hint("set primary_conninfo to the agent's --replication address"))
             }
             (Self::Statements | Self::Changes, Door::Replication) => {
-                let refused = Refused::new("0A000", "only standbys are served at this door");
+                let refused = Refused::new("0A000", "only standbys are served on this port");
                 Err(refused.hint("connect to the agent's --writer or --reader address"))
             }
         }
     }
 }
 
-/// An answer that ends a connection, as PostgreSQL itself gives it.
+/// A fatal error, sent in PostgreSQL's own format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
     /// SQLSTATE.
     pub code: &'static str,
-    /// What is wrong.
     pub message: String,
-    /// What to do.
     pub hint: Option<String>,
 }
 
 impl Refused {
-    /// Without a hint.
+    /// Creates an error without a hint.
     pub fn new(code: &'static str, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), hint: None }
     }
-    /// With one.
+    /// Adds a hint.
     #[must_use]
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
@@ -114,30 +113,30 @@ impl fmt::Display for Refused {
 impl std::error::Error for Refused {}
 
 fn malformed(what: impl Into<String>) -> Refused {
-    Refused::new("08P01", what).hint("this is the gate of a PostgreSQL, which speaks its protocol, version 3")
+    Refused::new("08P01", what).hint("this port is a PostgreSQL gate and expects protocol version 3")
 }
 
-/// How many bytes follow the length with which an opening packet begins.
+/// Returns the number of bytes that follow an opening packet's length field.
 ///
 /// # Errors
-/// [`Refused`] when no packet is so long or so short.
+/// [`Refused`] if the length is out of range.
 pub fn rest_of(length: [u8; 4]) -> Result<usize, Refused> {
     let length = u32::from_be_bytes(length) as usize;
     let rest = length.checked_sub(4).filter(|rest| (4..=STARTUP_MAX).contains(rest));
     rest.ok_or_else(|| malformed("invalid length of startup packet"))
 }
 
-/// Reads an opening packet, from behind its length.
+/// Parses an opening packet, excluding its length field.
 ///
 /// # Errors
-/// [`Refused`] when PostgreSQL would not take it, or would take it for something else than the gate does.
+/// [`Refused`] if PostgreSQL would reject it or interpret it differently from the gate.
 pub fn opening(packet: &[u8]) -> Result<Opening, Refused> {
     let Some((code, rest)) = packet.split_first_chunk::<4>() else {
         return Err(malformed("invalid length of startup packet"));
     };
     let code = u32::from_be_bytes(*code);
     match code {
-        TLS | GSS if !rest.is_empty() => Err(malformed("a request for encryption carries nothing else")),
+        TLS | GSS if !rest.is_empty() => Err(malformed("unexpected data in an encryption request")),
         TLS => Ok(Opening::Tls),
         GSS => Ok(Opening::Gss),
         CANCEL => Ok(Opening::Cancel),
@@ -150,16 +149,16 @@ pub fn opening(packet: &[u8]) -> Result<Opening, Refused> {
     }
 }
 
-/// Reads names and values that each end with a zero, and one more zero at the end.
+/// Parses NUL-terminated names and values, followed by a final NUL.
 fn asked(mut rest: &[u8]) -> Result<Asked, Refused> {
     let (mut wants, mut user) = (None, None);
-    // PostgreSQL would take the last, or mix them
-    let twice = |name| malformed(format!("the parameter `{name}` stands twice in the startup packet"));
+    // PostgreSQL would use the last value, or mix them.
+    let twice = |name| malformed(format!("the parameter `{name}` appears twice in the startup packet"));
     loop {
         let (name, after) = text(rest)?;
         if name.is_empty() {
             if !after.is_empty() {
-                // it would be read by nobody, or by somebody else
+                // Trailing data would be ignored or misinterpreted.
                 return Err(layout());
             }
             return Ok(Asked { wants: wants.unwrap_or(Wants::Statements), user: user.unwrap_or_default() });
@@ -192,7 +191,7 @@ fn layout() -> Refused {
     malformed("invalid startup packet layout: expected terminator as last byte")
 }
 
-/// A boolean as PostgreSQL reads it: any clear beginning of a word will do.
+/// Parses a boolean as PostgreSQL does, accepting any unambiguous prefix.
 fn is_true(value: &[u8]) -> Result<bool, Refused> {
     let value = value.to_ascii_lowercase();
     let begins = |word: &[u8], least: usize| value.len() >= least && word.starts_with(&value);
@@ -207,30 +206,31 @@ fn is_true(value: &[u8]) -> Result<bool, Refused> {
         .hint("Valid values are: \"false\", 0, \"true\", 1, \"database\"."))
 }
 
-/// The field of a notice that names PostgreSQL's wait for standbys as its source, in any language (protocol, section 55.8).
+/// The notice field that identifies the synchronous replication wait as its source, regardless of locale (protocol,
+/// section 55.8).
 const WAIT_GIVEN_UP: &[u8] = b"\0RSyncRepWaitForLSN";
 
-/// AuthenticationOk: as a server's first message it says that no password was asked for.
+/// `AuthenticationOk`. As the server's first message, it means that no password was required.
 pub const TRUSTED: &[u8] = b"R\0\0\0\x08\0\0\0\0";
 
-/// Where in its messages a server's stream is: a type, a length that counts itself, and the rest.
+/// Tracks message boundaries in the server's stream. A message is a type, a length that includes itself, and a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Frames {
     head: [u8; 5],
-    /// Bytes of the head that are there.
+    /// Header bytes received.
     have: usize,
-    /// Bytes of the message that are to come.
+    /// Body bytes remaining.
     left: usize,
-    /// So many bytes of [`WAIT_GIVEN_UP`] were the last ones of a notice.
+    /// Length of the prefix of [`WAIT_GIVEN_UP`] matched at the end of the current notice.
     matched: usize,
 }
 
 impl Frames {
-    /// Takes the next bytes of the stream.
+    /// Consumes the next bytes of the stream.
     ///
     /// # Errors
-    /// [`Refused`] when they are no messages, or tell of a commit whose wait for standbys was cancelled: PostgreSQL goes on to call
-    /// that a success. Nothing more of such a stream may be relayed.
+    /// [`Refused`] if they are malformed, or report a commit whose wait for standbys was cancelled, which PostgreSQL
+    /// would then report as a success. Nothing more may be relayed after an error.
     pub fn take(&mut self, mut bytes: &[u8]) -> Result<(), Refused> {
         while !bytes.is_empty() {
             let body = self.left.min(bytes.len());
@@ -247,7 +247,7 @@ impl Frames {
                 let [_, length @ ..] = self.head;
                 self.left = (u32::from_be_bytes(length) as usize)
                     .checked_sub(4)
-                    .ok_or_else(|| malformed("a message is shorter than its own length"))?;
+                    .ok_or_else(|| malformed("invalid message length"))?;
                 (self.have, self.matched) = (0, 0);
             }
         }
@@ -268,7 +268,7 @@ impl Frames {
         Ok(())
     }
 
-    /// Whether the last message has ended, so that another may follow.
+    /// Whether the stream is at a message boundary.
     #[must_use]
     pub fn is_between(&self) -> bool {
         self.have == 0 && self.left == 0

@@ -1,7 +1,7 @@
-//! The guard: a process apart that starts and owns PostgreSQL, and stops it when nobody speaks for it any more.
+//! The watchdog: a separate process that starts PostgreSQL and stops it when the agent no longer extends its deadline.
 //!
-//! Owns PostgreSQL's processes, and nothing else: it knows no store, no epoch and no other machine, so that there is little in it to
-//! fail. When it dies itself PostgreSQL goes with it: the kernel sends it SIGQUIT ([`exec`]).
+//! It knows nothing of the store, epochs or other hosts, so there is little in it that can fail. If it dies, the kernel
+//! sends PostgreSQL SIGQUIT ([`exec`]).
 
 mod processes;
 #[cfg(test)]
@@ -22,20 +22,21 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::process::Child;
 
-/// The longest time between two looks at the clock while there is a deadline: timers stand still while the machine sleeps.
+/// Maximum time between clock checks while there is a deadline, because timers do not advance while the host is
+/// suspended.
 const LOOK: Duration = Duration::from_millis(100);
-/// For an order that lies in the socket already.
+/// Time allowed for reading a command that is already in the socket.
 const UNREAD: Duration = Duration::from_millis(10);
-/// What SIGQUIT is given before everything is killed; both together take less than the half second that drivers wait for.
+/// Time between SIGQUIT and SIGKILL. The whole stop takes less than the half second that coordinators wait.
 const QUIT: Duration = Duration::from_millis(250);
 
-/// The agent at the other end.
+/// Connection to the agent.
 struct Agent {
     says: Lines<BufReader<OwnedReadHalf>>,
     hears: OwnedWriteHalf,
 }
 
-/// The guard at work. Its runtime must be that of the main thread: PostgreSQL ends with the thread that started it.
+/// The watchdog. It must run on the main thread, because PostgreSQL exits when the thread that started it does.
 #[derive(Debug)]
 pub struct Watchman {
     cluster: Cluster,
@@ -44,16 +45,17 @@ pub struct Watchman {
 }
 
 impl Watchman {
-    /// A guard that starts nothing before it is told to. What an earlier one left behind is ended first.
+    /// Creates an idle watchdog, after stopping any PostgreSQL left by a previous one.
     pub async fn new(cluster: Cluster) -> Self {
         cluster.end(QUIT).await;
         Self { cluster, rule: Guard::default(), postgres: None }
     }
 
-    /// Obeys whoever speaks at `agents`, the newest alone, until it is dropped or `until` ends. Then PostgreSQL is shut down.
+    /// Executes commands from the most recent connection on `agents`, until dropped or until `until` completes. Then
+    /// shuts PostgreSQL down.
     ///
     /// # Errors
-    /// When the socket breaks.
+    /// If accepting a connection fails.
     pub async fn run(mut self, agents: UnixListener, until: impl Future<Output = ()>) -> io::Result<()> {
         let mut agent: Option<Agent> = None;
         tokio::pin!(until);
@@ -65,18 +67,18 @@ impl Watchman {
                     continue;
                 }
                 () = ended(&mut self.postgres) => Happened::Ended,
-                // A guard that stood still reads first what its agent has said meanwhile.
+                // After a pause of the watchdog itself, first read any commands that the agent sent meanwhile.
                 () = due(self.rule) => tokio::time::timeout(UNREAD, next(&mut agent)).await.unwrap_or(Happened::Due),
                 order = next(&mut agent) => order,
             };
             let news = match order {
                 Happened::Said(order) => self.obey(order).await,
                 Happened::Due => {
-                    tracing::error!("nobody has spoken for this primary in time: PostgreSQL is stopped");
+                    tracing::error!("the agent did not extend the primary's deadline in time: stopping PostgreSQL");
                     self.stop().await
                 }
                 Happened::Ended => {
-                    tracing::warn!("PostgreSQL has ended by itself");
+                    tracing::warn!("PostgreSQL exited unexpectedly");
                     self.stop().await
                 }
                 Happened::Left => {
@@ -97,7 +99,7 @@ impl Watchman {
     async fn greet(&self, stream: UnixStream) -> Agent {
         let (says, mut hears) = stream.into_split();
         let news = if self.postgres.is_some() { News::Runs } else { News::Stopped };
-        // who cannot be told will be found gone
+        // If this fails, the next read detects the disconnect.
         let _ = hears.write_all(format!("{news}\n").as_bytes()).await;
         Agent { says: BufReader::new(says).lines(), hears }
     }
@@ -111,7 +113,7 @@ impl Watchman {
                 match self.cluster.start() {
                     Ok(postgres) => self.postgres = Some(postgres),
                     Err(error) => {
-                        tracing::error!(%error, "PostgreSQL cannot be started");
+                        tracing::error!(%error, "cannot start PostgreSQL");
                         return Some(News::Stopped);
                     }
                 }
@@ -126,26 +128,27 @@ impl Watchman {
         }
     }
 
-    /// In order, but no longer than a primary may run: a standby that takes nothing would keep it alive.
+    /// Shuts down cleanly, but only until the primary's deadline, since a stalled standby would keep it running.
     async fn shut_down(&mut self) -> Option<News> {
         tokio::select! {
             () = self.cluster.shut_down() => {}
-            () = due(self.rule) => tracing::warn!("PostgreSQL has not ended in order within its lease"),
+            () = due(self.rule) => tracing::warn!("PostgreSQL did not shut down cleanly within its lease"),
         }
         self.stop().await
     }
 
-    /// Ends every process of this PostgreSQL, and says so only then.
+    /// Stops every PostgreSQL process, and reports only once all are gone.
     async fn stop(&mut self) -> Option<News> {
         let begun = clock::now();
         self.cluster.end(QUIT).await;
         self.rule.rest();
         if let Some(mut postgres) = self.postgres.take() {
-            // One that was started just now is not in the data folder yet, and was not found. It may have children by now.
+            // A just-started process has not entered the data directory yet, so the scan missed it. It may have
+            // children by now.
             let _ = postgres.kill().await;
             self.cluster.end(Duration::ZERO).await;
             let took: Millis = clock::now().since(begun);
-            tracing::info!(%took, "PostgreSQL is stopped");
+            tracing::info!(%took, "PostgreSQL stopped");
         }
         Some(News::Stopped)
     }
@@ -153,7 +156,7 @@ impl Watchman {
 
 enum Happened {
     Said(Order),
-    /// The agent's connection has ended. What it allowed stands until it is over.
+    /// The agent disconnected. Its last deadline still applies.
     Left,
     Due,
     Ended,
@@ -165,7 +168,7 @@ async fn next(agent: &mut Option<Agent>) -> Happened {
         Ok(Some(line)) => match line.parse() {
             Ok(order) => Happened::Said(order),
             Err(error) => {
-                tracing::error!(%error, "an order that this guard does not know: the agent is of another version");
+                tracing::error!(%error, "unknown command: the agent is probably another version");
                 Happened::Left
             }
         },
@@ -180,7 +183,7 @@ async fn ended(postgres: &mut Option<Child>) {
     }
 }
 
-/// Ends when PostgreSQL must be stopped.
+/// Completes when PostgreSQL must be stopped.
 async fn due(rule: Guard) {
     while !rule.must_stop(clock::now()) {
         let Some(deadline) = rule.deadline() else { return std::future::pending().await };

@@ -1,7 +1,7 @@
-//! PostgreSQL's processes: started so that they end with the guard, and ended to the last one.
+//! Starts PostgreSQL so that it exits with the watchdog, and stops all of its processes.
 //!
-//! Each of them stands in the data folder and runs the program `postgres`: so they are found, whoever their parent is by now. Killing the
-//! first alone would leave the others to end a statement, and to keep it.
+//! Processes are found by their working directory and executable, whatever their parent is. Killing only the postmaster
+//! would let the backends finish and commit a statement.
 
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
@@ -14,28 +14,28 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
-/// In the data folder: names the process that the others follow.
+/// File in the data directory that contains the postmaster's pid.
 pub(crate) const LOCK: &str = "postmaster.pid";
-/// Between two looks at what still runs.
+/// Interval between scans for remaining processes.
 const LOOK: Duration = Duration::from_millis(5);
-/// For an orderly end, when people stop the guard.
+/// Time allowed for a clean shutdown when an operator stops the watchdog.
 const SHUT_DOWN: Duration = Duration::from_secs(20);
 
-/// One PostgreSQL on this machine.
+/// A local PostgreSQL instance.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    /// Where its programs are.
+    /// Directory of its binaries.
     pub bin: PathBuf,
-    /// Its data.
+    /// Data directory.
     pub data: PathBuf,
-    /// Where its unix socket is. Whoever can enter this folder passes by the gate.
+    /// Socket directory. Anyone with access to it bypasses the gate.
     pub run: PathBuf,
-    /// This program, which has the verb that calls [`exec`].
+    /// Path of this program, whose `exec` subcommand calls [`exec`].
     pub own: PathBuf,
 }
 
 impl Cluster {
-    /// Starts it, reachable by its unix socket alone, whatever its configuration says.
+    /// Starts PostgreSQL on its Unix socket only, regardless of its configuration.
     pub(super) fn start(&self) -> io::Result<Child> {
         free_dead_lock(&self.data.join(LOCK));
         free_dead_lock(&self.run.join(".s.PGSQL.5432.lock"));
@@ -50,7 +50,7 @@ impl Cluster {
         command.arg(&self.run).stdin(Stdio::null()).spawn()
     }
 
-    /// Ends it at once; after `patience` by force. Returns when no process is left.
+    /// Requests an immediate shutdown, and sends SIGKILL after `patience`. Returns when no process is left.
     pub(super) async fn end(&self, patience: Duration) {
         signal(&self.data, Signal::SIGQUIT);
         let begun = Instant::now();
@@ -68,7 +68,7 @@ impl Cluster {
         }
     }
 
-    /// Lets it write down what it has, and end. Clients are cut.
+    /// Requests a fast shutdown, which disconnects clients and writes a checkpoint.
     pub(super) async fn shut_down(&self) {
         signal(&self.data, Signal::SIGINT);
         let begun = Instant::now();
@@ -78,7 +78,7 @@ impl Cluster {
     }
 }
 
-/// All that run in `data`.
+/// All PostgreSQL processes running in `data`.
 fn processes(data: &Path) -> Vec<Pid> {
     let data = data.canonicalize().unwrap_or_else(|_| data.to_owned());
     let Ok(all) = std::fs::read_dir("/proc") else { return Vec::new() };
@@ -86,64 +86,65 @@ fn processes(data: &Path) -> Vec<Pid> {
     pids.filter(|pid| is_of(*pid, &data)).map(Pid::from_raw).collect()
 }
 
-/// Whom one of PostgreSQL's lock files names.
+/// The pid in a PostgreSQL lock file.
 fn holder(lock: &Path) -> Option<Pid> {
     std::fs::read_to_string(lock).ok()?.lines().next()?.trim().parse().ok().map(Pid::from_raw)
 }
 
-/// Removes a lock file whose process is no PostgreSQL any more. PostgreSQL asks only whether its user has a process of that id, and
-/// would never start: in a container without an init, or after a boot that gave the id to the agent.
+/// Removes a lock file whose pid is no longer a PostgreSQL process. PostgreSQL checks only whether its user has a
+/// process with that pid, so it would never start in a container without an init, or after a reboot that gave the pid
+/// to the agent.
 pub(crate) fn free_dead_lock(lock: &Path) {
     if holder(lock).is_some_and(is_no_postgres) {
-        tracing::info!(lock = %lock.display(), "the process that this file names is no PostgreSQL any more");
-        // where it stays, PostgreSQL says so
+        tracing::info!(lock = %lock.display(), "removing a stale lock file: its process is no longer PostgreSQL");
+        // If this fails, PostgreSQL reports it.
         let _ = std::fs::remove_file(lock);
     }
 }
 
-/// It has ended and nobody has collected it, or its id is another program's by now.
+/// Whether the process is a zombie, or its pid now belongs to another program.
 fn is_no_postgres(pid: Pid) -> bool {
-    // `PID (NAME) STATE …`, by proc(5)
+    // The format is `PID (NAME) STATE …`; see proc(5).
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let told = stat.split_once('(').and_then(|(_, rest)| rest.rsplit_once(") "));
     told.is_some_and(|(name, state)| state.starts_with('Z') || !["postgres", "postmaster"].contains(&name))
 }
 
-/// Tells the one that the others follow.
+/// Signals the postmaster.
 fn signal(data: &Path, signal: Signal) {
     let first = holder(&data.join(LOCK));
-    // An old file may name a process that is another's by now.
+    // A stale file may contain a pid that has been reused.
     if let Some(first) = first.filter(|pid| processes(data).contains(pid)) {
-        // it may have ended just now
+        // It may have just exited.
         let _ = kill(first, signal);
     }
 }
 
-/// Has the PostgreSQL in `data` read its configuration again, if it runs.
+/// Makes the PostgreSQL in `data` reload its configuration, if it is running.
 pub fn reload(data: &Path) {
     signal(data, Signal::SIGHUP);
 }
 
-/// Whether `pid` runs `postgres` in `data`. A process that has ended, and waits for its parent to notice, does not.
+/// Whether `pid` runs `postgres` in `data`. Zombies do not count.
 fn is_of(pid: i32, data: &Path) -> bool {
     let link = |name: &str| std::fs::read_link(format!("/proc/{pid}/{name}")).ok();
-    // An upgrade may have replaced the file: then the kernel says ` (deleted)` behind its name.
+    // If an upgrade replaced the binary, the kernel appends ` (deleted)` to its name.
     let runs = |exe: PathBuf| exe.file_name().is_some_and(|name| name.to_string_lossy().starts_with("postgres"));
     link("cwd").is_some_and(|cwd| cwd == data) && link("exe").is_some_and(runs)
 }
 
-/// Becomes `program`, which gets SIGQUIT when `guard`, the process that called this one, dies: PostgreSQL then ends at once, with all its
-/// children.
+/// Replaces this process with `program`, arranging for it to get SIGQUIT when its parent `guard` dies. PostgreSQL then
+/// exits immediately with all its children.
 ///
 /// # Errors
-/// When that cannot be arranged, or the program does not start. It returns in no other case.
+/// Returns only if that cannot be arranged or the program cannot be started.
 pub fn exec(guard: u32, program: &Path, args: &[String]) -> io::Error {
     if let Err(error) = set_pdeathsig(Signal::SIGQUIT) {
         return error.into();
     }
-    // Had it died before that, no signal would ever come.
+    // If the parent died before that call, the signal would never come.
     if u32::try_from(getppid().as_raw()) != Ok(guard) {
-        return io::Error::other("the guard has ended meanwhile");
+        return io::Error::other("the watchdog has already exited");
     }
     std::process::Command::new(program).args(args).exec()
 }

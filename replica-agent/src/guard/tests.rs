@@ -1,11 +1,12 @@
-//! The words between agent and guard. What the guard does is tested with a real PostgreSQL, in `tests/databases`.
+//! Tests the protocol between agent and watchdog. The watchdog's behaviour is tested with a real PostgreSQL in
+//! `tests/databases`.
 
 use super::*;
 use tidegate_domain::Mono;
 
 #[test]
 fn words_are_read_as_they_are_written() {
-    // A new agent meets the guard that runs: these words stay.
+    // An upgraded agent talks to the already running watchdog, so these strings must not change.
     for (order, words) in [
         (Order::Start(None), "start"),
         (Order::Start(Some(Mono(7))), "start 7"),

@@ -1,19 +1,19 @@
-//! What agent and guard say to each other: a line of text each, so that either can be renewed alone.
+//! The protocol between agent and watchdog. Each message is one line of text, so that either can be upgraded alone.
 
 use std::fmt;
 use std::str::FromStr;
 use tidegate_domain::Mono;
 
-/// The agent's word. Times are those of `CLOCK_BOOTTIME`, which both read from the same machine.
+/// A command from the agent. Times are on `CLOCK_BOOTTIME`, which both processes share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// Start PostgreSQL as its folder says; as a primary until then at most.
+    /// Starts PostgreSQL as configured in its data directory. A primary may run until the given deadline.
     Start(Option<Mono>),
-    /// It may run as a primary until then. Nothing takes it back but [`Self::Stop`].
+    /// Extends the primary's deadline. Only [`Self::Stop`] revokes it.
     Allow(Mono),
-    /// Let it write down what it has, send that to its standbys, and end.
+    /// Shuts down cleanly, flushing WAL and sending it to the standbys.
     ShutDown,
-    /// Stop it at once.
+    /// Stops immediately.
     Stop,
 }
 impl fmt::Display for Order {
@@ -30,7 +30,7 @@ impl fmt::Display for Order {
 impl FromStr for Order {
     type Err = String;
     fn from_str(line: &str) -> Result<Self, String> {
-        let unknown = || format!("`{line}` is no order");
+        let unknown = || format!("unknown command `{line}`");
         let until = |text: &str| text.parse().map(Mono).map_err(|_| unknown());
         match line.split_once(' ') {
             None if line == "start" => Ok(Self::Start(None)),
@@ -43,12 +43,12 @@ impl FromStr for Order {
     }
 }
 
-/// The guard's word: the first line of a connection, and after every change.
+/// The watchdog's status, sent on connect and after every change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum News {
     /// PostgreSQL was started. It may still refuse clients.
     Runs,
-    /// No process of it is left.
+    /// No PostgreSQL process is left.
     Stopped,
 }
 impl fmt::Display for News {
@@ -65,7 +65,7 @@ impl FromStr for News {
         match line {
             "runs" => Ok(Self::Runs),
             "stopped" => Ok(Self::Stopped),
-            _ => Err(format!("`{line}` is no news")),
+            _ => Err(format!("unknown status `{line}`")),
         }
     }
 }

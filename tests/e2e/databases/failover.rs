@@ -1,4 +1,5 @@
-//! Kills, pauses and partitions of three synchronous members, their store and their servers, with sessions that go on committing.
+//! Kills, pauses and partitions three synchronous members, their store and their servers, while sessions keep
+//! committing.
 
 use crate::databases::trial::{CELLS, LEASE, SECOND, Trial};
 use anyhow::{Context, Result, ensure};
@@ -75,7 +76,7 @@ async fn a_primary_that_is_cut_off_serves_only_while_that_is_safe() -> Result<()
     let _turn = CELLS.acquire().await?;
     let ground = Ground::apart()?;
     if !ground.can_cut() {
-        // No setup can give the right to make namespaces.
+        // No setup step can grant permission to create namespaces.
         eprintln!("skipped: partitions need network namespaces");
         return Ok(());
     }
@@ -93,7 +94,7 @@ async fn a_primary_that_is_cut_off_serves_only_while_that_is_safe() -> Result<()
         ground.heal(t.old().host)?;
         t.recover("a cut from the standbys").await?;
 
-        // Clients and standbys still reach it: only the seal ends its confirmations.
+        // Clients and standbys can still reach it, so only the seal stops it acknowledging writes.
         ground.cut(t.old().host, &[Host::Store(0), Host::Control])?;
         t.fails_over().await?;
         ground.heal(t.old().host)?;
@@ -131,10 +132,10 @@ async fn a_failover_outlives_its_server_and_its_candidate() -> Result<()> {
         t.recover("a server that woke up late").await?;
         ensure!(
             (t.primary, t.cell.driver().await?.1.epoch) == (heir, epoch),
-            "the late server went on with its failover"
+            "the stale coordinator continued its failover"
         );
 
-        // PostgreSQL runs this when the new timeline is begun, and before it takes writes.
+        // PostgreSQL runs this after starting the new timeline and before accepting writes.
         let hold =
             "alter system set recovery_end_command = 'if mkdir ../../held; then touch ../promoting; sleep 10; fi'";
         for i in t.standbys() {
@@ -169,9 +170,9 @@ async fn a_primary_that_cannot_keep_its_seal_is_stopped_all_the_same() -> Result
     .await
 }
 
-/// Kills the primary, and gives the number of the server that has begun to fence it.
+/// Kills the primary and returns the index of the server that started fencing it.
 async fn fencing(t: &mut Trial) -> Result<usize> {
     t.old().kill(MACHINE).await;
-    t.cell.wait_for("the fence is begun", |line| line.phase == "fencing").await?;
+    t.cell.wait_for("fencing has started", |line| line.phase == "fencing").await?;
     Ok(t.cell.driver().await?.0)
 }

@@ -1,4 +1,4 @@
-//! The gate before a real PostgreSQL.
+//! The gate in front of a real PostgreSQL.
 
 use anyhow::{Context, Result};
 use replica_agent::clock;
@@ -22,10 +22,10 @@ struct Stand {
     _open: Open,
 }
 impl Stand {
-    /// A primary with a lease of ten minutes; none where there is no PostgreSQL.
+    /// Starts a primary with a ten-minute lease. Returns `None` if PostgreSQL is not installed.
     async fn new() -> Result<Option<Self>> {
         if bin().is_none() {
-            left_out("no PostgreSQL in /usr/lib/postgresql: `cargo xtask setup` brings it")?;
+            left_out("no PostgreSQL in /usr/lib/postgresql: run `cargo xtask setup`")?;
             return Ok(None);
         }
         let postgres = Postgres::start().await?;
@@ -72,9 +72,9 @@ async fn statements_large_answers_and_cancels_pass_the_gate() -> Result<()> {
     }
     cancel.cancel_query(NoTls).await?;
     assert_eq!(asleep.await?.unwrap_err().code().context("a code")?.code(), "57014");
-    // A cancel is two signals, and the second may come late.
+    // A cancel sends two signals and the second may arrive late, so use a new session.
     let client = stand.client().await?;
-    // The statement is under way when the lease is dropped: its client is not told that it was kept.
+    // The lease is dropped while a statement is running. Its client must not be told that it committed.
     stand.agent.lease = None;
     let write = client.batch_execute("insert into t values (0); select pg_sleep(60)");
     let cut = async {
@@ -96,7 +96,7 @@ async fn a_commit_whose_wait_for_standbys_is_cancelled_is_no_success() -> Result
     let (client, watcher) = (stand.client().await?, stand.postgres.client().await?);
     watcher.batch_execute("create table t (n int)").await?;
     watcher.batch_execute("alter system set synchronous_standby_names = 'nobody'").await?;
-    // The checkpointer tells all others that they are to wait.
+    // The checkpointer propagates the synchronous standby setting to the backends.
     watcher.batch_execute("select pg_reload_conf(); checkpoint").await?;
     let write = async {
         for _ in 0..100_000 {
@@ -117,13 +117,13 @@ async fn a_commit_whose_wait_for_standbys_is_cancelled_is_no_success() -> Result
     Ok(())
 }
 
-/// Prints what a query takes by either way, asked in turn, so that whatever else the machine does hits both alike.
+/// Prints query latency with and without the gate. The two alternate so that background load affects both equally.
 #[tokio::test]
 #[ignore = "a measurement: `cargo test --release -p tidegate-databases -- --ignored --nocapture the_gate_costs`"]
 async fn the_gate_costs_less_than_it_may() -> Result<()> {
     const QUERIES: usize = 20_000;
     const WARM: usize = 2_000;
-    let stand = Stand::new().await?.context("it takes a PostgreSQL")?;
+    let stand = Stand::new().await?.context("PostgreSQL is required")?;
     let ways = [("bare socket", stand.postgres.client().await?), ("through the gate", stand.client().await?)];
     let select = [ways[0].1.prepare("select 1").await?, ways[1].1.prepare("select 1").await?];
     let mut took = [Vec::with_capacity(QUERIES), Vec::with_capacity(QUERIES)];

@@ -1,4 +1,4 @@
-//! The guard with a real PostgreSQL, and with an agent that the test plays.
+//! Tests the watchdog with a real PostgreSQL. The test plays the agent.
 
 use crate::databases::trial::CELLS;
 use anyhow::{Context, Result, ensure};
@@ -26,16 +26,16 @@ struct Stand {
     hears: OwnedWriteHalf,
 }
 impl Stand {
-    /// A guard before an empty database; none where there is no PostgreSQL.
+    /// Starts a watchdog with an empty database. Returns `None` if PostgreSQL is not installed.
     async fn new() -> Result<Option<Self>> {
         let Some(bin) = bin() else {
-            left_out("no PostgreSQL in /usr/lib/postgresql: `cargo xtask setup` brings it")?;
+            left_out("no PostgreSQL in /usr/lib/postgresql: run `cargo xtask setup`")?;
             return Ok(None);
         };
         let ground = Ground::on_loopback()?;
         init(&ground.folder().join("data")).await?;
         let data = ground.folder().join("data");
-        // No signal ends a process that waits for the disk, and the guard's time is what is measured.
+        // A process waiting for the disk cannot be killed, which would distort the watchdog's timing.
         alone(&data, "alter system set fsync = off").await?;
         let args = [
             Path::new("guard"),
@@ -50,7 +50,7 @@ impl Stand {
         let guard =
             ground.start_unprivileged("guard", Host::Member(0), &ground.shared_program("replica-agent")?, args)?;
         let socket = ground.folder().join("guard");
-        let agent = until("the guard listens", PATIENCE, || async { Ok(UnixStream::connect(&socket).await?) }).await?;
+        let agent = until("the watchdog listens", PATIENCE, || async { Ok(UnixStream::connect(&socket).await?) }).await?;
         let (says, hears) = agent.into_split();
         let mut stand = Self { ground, guard, says: BufReader::new(says).lines(), hears };
         assert_eq!(stand.news().await?, News::Stopped);
@@ -60,13 +60,13 @@ impl Stand {
         Ok(self.hears.write_all(format!("{order}\n").as_bytes()).await?)
     }
     async fn news(&mut self) -> Result<News> {
-        let line = tokio::time::timeout(PATIENCE, self.says.next_line()).await??.context("the guard is gone")?;
+        let line = tokio::time::timeout(PATIENCE, self.says.next_line()).await??.context("the watchdog disconnected")?;
         line.parse().map_err(anyhow::Error::msg)
     }
     fn processes(&self) -> Vec<i32> {
         processes(self.ground.folder())
     }
-    /// A client that has written something.
+    /// Connects and performs one write.
     async fn client(&self) -> Result<tokio_postgres::Client> {
         let folder = self.ground.folder();
         let asked = || async { connect(Config::new().host_path(folder)).await };
@@ -90,11 +90,11 @@ async fn a_primary_is_stopped_within_half_a_second_once_its_agent_is_silent() ->
     let Some(mut stand) = Stand::new().await? else { return Ok(()) };
     stand.order(Order::Start(Some(clock::now() + Millis(300)))).await?;
     assert_eq!([stand.news().await?, stand.news().await?], [News::Runs, News::Stopped]);
-    // Its recovery takes as long as the disk likes.
+    // Start without a deadline, because recovery time depends on the disk.
     stand.order(Order::Start(None)).await?;
     assert_eq!(stand.news().await?, News::Runs);
     let client = stand.client().await?;
-    // The deadline is the last word that this agent says; a client writes on for as long as it can.
+    // The agent sends one deadline and then goes silent, while a client writes for as long as it can.
     let until = clock::now() + Millis(1000);
     stand.order(Order::Allow(until)).await?;
     let mut last = clock::now();
@@ -133,7 +133,7 @@ async fn postgres_goes_with_its_guard() -> Result<()> {
     let begun = clock::now();
     stand.guard.signal(Signal::SIGKILL);
     let gone = stand.gone().await?;
-    eprintln!("all gone {} after the guard", gone.since(begun));
+    eprintln!("all gone {} after the watchdog", gone.since(begun));
     assert!(client.batch_execute("select 1").await.is_err());
     assert!(gone.since(begun) <= Millis(2000));
     Ok(())

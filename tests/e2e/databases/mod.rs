@@ -1,4 +1,4 @@
-//! Databases with real parts: real PostgreSQL servers, and real kills.
+//! Database tests with real PostgreSQL servers and real kills.
 
 mod failover;
 mod gate;

@@ -1,4 +1,4 @@
-//! What operators do: a switchover and an upgrade, a restore of the store, and the demo's stories.
+//! Operator procedures: switchover, upgrade, store restore, and the demo's scenarios.
 
 use crate::databases::trial::{CELLS, MISSING, SECOND, Trial};
 use anyhow::{Context, Result, ensure};
@@ -18,7 +18,7 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
         t.cell.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
         let (key, record) = (format!("/tidegate/k/databases/of/{DATABASE}"), backup.with_extension("record"));
         let mut etcdctl = format!("ETCDCTL_API=3 etcdctl --endpoints {}", t.cell.store.clients()[0]);
-        // etcdctl ends what it prints with a line feed of its own.
+        // etcdctl appends a newline to its output.
         shell(&format!("{etcdctl} get {key} --print-value-only | head -c -1 > {}", record.display())).await?;
         let heir = &t.cell.members[t.standbys()[0]].name;
         t.cell.tidegate(&["switchover", DATABASE, "--to", heir, "--reason", "upgrade"]).await?;
@@ -28,23 +28,23 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
         t.cell.steady().await?;
         t.undisturbed(SECOND).await?;
 
-        // As a snapshot of etcd's own puts it back: the store does not know that it has forgotten an epoch.
+        // Mimic restoring an etcd snapshot, where the store does not know that it lost an epoch.
         let epoch = t.cell.driver().await?.1.epoch;
         t.cell.servers[0].kill().await;
         etcdctl += &format!(" put {key} < {}", record.display());
         shell(&etcdctl).await?;
         until("the primary stops, and nobody follows the old record", PATIENCE, || async {
-            let refuses = |name: &str| t.cell.ground.log(&format!("{name} agent")).contains("obeys no older record");
+            let refuses = |name: &str| t.cell.ground.log(&format!("{name} agent")).contains("ignores the older record");
             ensure!(t.cell.members[t.primary].postgres().is_empty(), "it runs");
             ensure!(t.cell.members.iter().all(|member| refuses(&member.name)), "not all have read it");
             Ok(())
         })
         .await?;
 
-        // The backup names an old epoch and the wrong primary.
+        // The backup has an old epoch and the wrong primary.
         t.cell.restore_store(&backup).await?;
         t.recover("a restore").await?;
-        ensure!(t.cell.driver().await?.1.epoch > epoch, "an epoch is used again");
+        ensure!(t.cell.driver().await?.1.epoch > epoch, "an epoch was reused");
 
         let backup = backup.with_extension("newer");
         t.cell.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
@@ -56,10 +56,10 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
         t.blocked(&format!("restored, and {destroyed} ha")).await?;
         let vouched =
             t.cell.tidegate(&["promote", DATABASE, "--destroyed", &destroyed, "--reason", "burnt down"]).await;
-        // The new server may still wait for its probers then, and goes on by itself.
+        // The new server may still be waiting for its probers, and then continues on its own.
         vouched.or_else(|said| if said.to_string().contains("is fenced") { Ok(String::new()) } else { Err(said) })?;
         t.fails_over().await?;
-        // A new machine takes its place.
+        // A new instance replaces it.
         std::fs::remove_dir_all(t.old().data())?;
         Ok(std::fs::remove_dir_all(t.old().file("state"))?)
     })
@@ -81,7 +81,7 @@ async fn a_door_shows_a_renewed_certificate_and_no_write_fails() -> Result<()> {
         ensure!(shell(&shown).await? != wanted);
         give(&new)?;
         std::fs::rename(new, file)?;
-        until("the door shows it", PATIENCE, || async {
+        until("the listener presents it", PATIENCE, || async {
             (shell(&shown).await? == wanted).then_some(()).context("the old one")
         })
         .await?;
@@ -97,14 +97,14 @@ async fn a_driver_s_questions_start_no_process_at_a_standby() -> Result<()> {
         t.undisturbed(3 * SECOND).await?;
         let kept = "select 1 from pg_stat_activity where application_name = 'replica-agent' \
             and query like '%from tidegate.heartbeat' and query_start > backend_start + interval '1 s'";
-        // In the midst of a question its last statement is another one.
+        // During a query, the session's last statement is a different one, so retry.
         for _ in 0..20 {
             if !standby.query(kept, &[]).await?.is_empty() {
                 return Ok(());
             }
             tokio::time::sleep(SECOND / 10).await;
         }
-        anyhow::bail!("no connection has served two questions")
+        anyhow::bail!("no connection was reused for a second query")
     })
     .await
 }
@@ -128,7 +128,7 @@ async fn the_demo_s_stories_hold_and_their_files_give_the_same_summary() -> Resu
         ("forbidden-candidate", true),
     ] {
         let summary = stage(&["demo", "--story", name, "--runs", name]).await?;
-        ensure!(summary == stage(&["verify-run", name]).await?, "the files say another thing than {summary:#}");
+        ensure!(summary == stage(&["verify-run", name]).await?, "the raw files give another summary than {summary:#}");
         let story = &summary["stories"][0];
         let some = |key: &str| story[key].as_u64().map(|n| n > 0).with_context(|| format!("no {key} in {story:#}"));
         ensure!(

@@ -1,4 +1,4 @@
-//! What people order, by the real command: switchovers, a promotion by hand, and the epoch trigger.
+//! Operator commands through the real CLI: switchovers, a manual promotion, and the epoch trigger.
 
 use crate::databases::trial::{CELLS, MISSING};
 use anyhow::{Context, Result, ensure};
@@ -24,7 +24,7 @@ async fn refused(cell: &Cell, line: &str, words: &str) -> Result<()> {
     Ok(())
 }
 
-/// Whether a session that states `epoch` may write.
+/// Whether a session that declares `epoch` may write.
 async fn may_write(cell: &Cell, epoch: u64) -> Result<bool> {
     let write = format!("set tidegate.epoch = {epoch}; delete from written where false");
     match cell.writer().await?.batch_execute(&write).await {
@@ -33,18 +33,18 @@ async fn may_write(cell: &Cell, epoch: u64) -> Result<bool> {
     }
 }
 
-/// No write waits for a standby here: only the handover keeps them.
+/// Replication is asynchronous here, so only the handover preserves the writes.
 async fn switchovers(cell: &Cell) -> Result<()> {
     let mut install = Command::new(cell.ground.program("replica-agent")?);
     install.args(["epoch-trigger", "--dbname", "postgres", "--table", "public.written", "--run"]);
     output(install.arg(cell.members[0].file("run"))).await?;
     let load = cell.load();
-    refused(cell, "switchover payroll --to mars --reason test", "it has pg-a in").await?;
-    refused(cell, "promote payroll --reason test", "its primary serves").await?;
+    refused(cell, "switchover payroll --to mars --reason test", "its members are pg-a in").await?;
+    refused(cell, "promote payroll --reason test", "the primary is serving").await?;
     says(cell, "switchover payroll --to pg-a --reason test", "is there already").await?;
     says(cell, "switchover payroll --to pg-c --dry-run", "nothing was changed").await?;
     for (epoch, to) in [(2, 2), (3, 0)] {
-        cell.wait_for("all could follow", |line| line.serves && line.outlook.is_empty()).await?;
+        cell.wait_for("all standbys are promotable", |line| line.serves && line.outlook.is_empty()).await?;
         ensure!(may_write(cell, epoch - 1).await?);
         let order = format!("switchover payroll --to {} --reason maintenance", cell.members[to].region.name);
         says(cell, &order, "fence: confirmed-stop; no acknowledged write is lost").await?;
@@ -60,13 +60,13 @@ async fn switchovers(cell: &Cell) -> Result<()> {
 async fn by_hand(cell: &mut Cell) -> Result<()> {
     run(cell, "automation pause --reason test").await?;
     cell.members[0].kill(MACHINE).await;
-    cell.wait_for("the primary is missed", |line| !line.serves).await?;
-    refused(cell, "switchover payroll --to pg-b --reason test", "no primary could hand over").await?;
-    says(cell, "promote payroll --to pg-c --reason test", "pg-c follows pg-a in epoch 4; fence: lease-waited-out")
+    cell.wait_for("the primary is reported down", |line| !line.serves).await?;
+    refused(cell, "switchover payroll --to pg-b --reason test", "no primary to switch over from").await?;
+    says(cell, "promote payroll --to pg-c --reason test", "pg-c replaces pg-a in epoch 4; fence: lease-waited-out")
         .await?;
     cell.members[0].start()?;
     ensure!(cell.steady().await? == 2);
-    says(cell, "explain database payroll", "all that was acknowledged before").await
+    says(cell, "explain database payroll", "all writes acknowledged before").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -32,10 +32,10 @@ async fn takes_writes(cluster: &Patroni) -> Result<bool> {
     Ok(leader.query_one("select not pg_is_in_recovery()", &[]).await?.get(0))
 }
 
-/// Plays a story with a primary cluster of so many nodes and a standby cluster of one, once a dry run finds nothing against it.
+/// Runs a scenario with a primary cluster of `nodes` nodes and a one-node standby cluster, once a dry run passes.
 async fn played(nodes: usize, story: impl AsyncFnOnce(&Ground, &mut Patroni, &Patroni) -> Result<()>) -> Result<()> {
     if !Patroni::is_possible() {
-        return left_out("it takes Patroni, PostgreSQL and etcd: `cargo xtask setup` brings them");
+        return left_out("Patroni, PostgreSQL and etcd are required: run `cargo xtask setup`");
     }
     let _turn = crate::databases::trial::CELLS.acquire().await?;
     let ground = Ground::on_loopback()?;
@@ -71,7 +71,7 @@ async fn a_living_cluster_is_demoted_first_and_no_acknowledged_row_is_lost() -> 
         println!("writes paused for {} ms", (first.acked_ns - last) / 1_000_000);
         ensure!(promote(ground, old, new, EU).await?["fence_proof"].is_null(), "a second run does nothing");
 
-        // The way back is broken off after the order to demote.
+        // The switch back is interrupted after the demotion request.
         refused(promote(ground, new, old, &format!("{patient} --timeout 0ms")).await, 1, "may be demoted")?;
         let back = until("a later run finishes it", PATIENCE, || promote(ground, new, old, &patient)).await?;
         let again = load.first(|ack| ack.door != 2 && ack.sent_ns > first.acked_ns).await?;
@@ -88,7 +88,7 @@ async fn residency_lag_and_an_unproven_fence_are_refused_until_a_person_answers_
         let (primary, standby) = (old.nodes[0].superuser().await?, new.nodes[0].superuser().await?);
         primary.batch_execute("create table kept ()").await?;
         until("a commit is replayed", PATIENCE, || async { Ok(standby.batch_execute("table kept").await?) }).await?;
-        refused(promote(ground, old, new, "--class payroll/us-ca").await, 4, "new-0 stands in azure/westeurope")?;
+        refused(promote(ground, old, new, "--class payroll/us-ca").await, 4, "new-0 is in azure/westeurope")?;
         refused(promote(ground, old, new, "--class payroll/eu").await, 1, "401 Unauthorized")?;
 
         let sender = primary.query_one("select pid from pg_stat_replication where state = 'streaming'", &[]).await?;

@@ -1,4 +1,5 @@
-//! Candidates that must not be promoted: each is refused with its reason, and the database goes on once the facts allow it.
+//! Candidates that must not be promoted. Each is refused with its reason, and the database recovers once the cause is
+//! gone.
 
 use crate::databases::trial::{CELLS, SECOND, Trial};
 use anyhow::{Result, ensure};
@@ -8,7 +9,7 @@ use tidegate_harness::databases::postgres::{give, init};
 use tidegate_harness::databases::{DATABASE, EUROPE, Ground, MACHINE, PATIENCE, Plan, left_out, until};
 use tidegate_harness::disk::SmallDisk;
 
-/// A primary and one standby, for which writes do not wait.
+/// A primary with one asynchronous standby.
 fn pair() -> Plan {
     Plan { regions: EUROPE[..2].to_vec(), writes_wait_for: 0, lag_max: Some("3s"), ..Plan::default() }
 }
@@ -20,10 +21,10 @@ async fn a_standby_that_is_behind_or_has_another_history_is_refused() -> Result<
         starve(t).await?;
         t.load.goes_on_for(6 * SECOND).await?;
         t.old().kill(MACHINE).await;
-        t.blocked("lacks the last").await?;
+        t.blocked("is missing the last").await?;
 
         t.cell.members[standby].kill(MACHINE).await;
-        t.cell.wait_for("the standby is missed", |line| line.members[standby].health == "down").await?;
+        t.cell.wait_for("the standby is reported down", |line| line.members[standby].health == "down").await?;
         t.cell.members[standby].start()?;
         t.cell.wait_for("the standby is back", |line| line.members[standby].health == "healthy").await?;
         // Its agent answers before its PostgreSQL has recovered.
@@ -31,13 +32,13 @@ async fn a_standby_that_is_behind_or_has_another_history_is_refused() -> Result<
         let serves = Instant::now();
         let since = |ms: u64| u128::from(ms) < serves.elapsed().as_millis();
         let heard = |m: &ReplicaLine| m.runs == "standby" && m.heard_ms.is_some_and(since);
-        t.cell.wait_for("it has said anew how far it is", |line| heard(&line.members[standby])).await?;
-        t.blocked("lacks the last").await?;
+        t.cell.wait_for("the standby has reported its position again", |line| heard(&line.members[standby])).await?;
+        t.blocked("is missing the last").await?;
 
         superuser.batch_execute("select pg_promote()").await?;
         t.cell.members[standby].stop().await;
         t.cell.members[standby].start()?;
-        t.blocked("follows timeline").await?;
+        t.blocked("is on timeline").await?;
 
         let data = t.cell.members[standby].data();
         t.cell.members[standby].stop().await;
@@ -60,7 +61,7 @@ async fn a_step_of_the_wall_clock_neither_ends_a_lease_nor_hides_a_lag() -> Resu
     let mut libraries =
         std::fs::read_dir("/usr/lib")?.flatten().map(|dir| dir.path().join("faketime/libfaketimeMT.so.1"));
     let Some(library) = libraries.find(|file| file.is_file()) else {
-        return left_out("no libfaketime: `cargo xtask setup` brings it");
+        return left_out("libfaketime not found: run `cargo xtask setup`");
     };
     Trial::run(pair(), async |t| {
         let folder = t.cell.ground.folder().to_owned();
@@ -92,13 +93,13 @@ async fn a_step_of_the_wall_clock_neither_ends_a_lease_nor_hides_a_lag() -> Resu
             step("server-clock", -seconds)?;
             t.undisturbed(3 * SECOND).await?;
         }
-        // By the wall clock the standby's last heartbeat then lies in the future.
+        // After this step, the standby's last heartbeat is in the future by the wall clock.
         starve(t).await?;
         step("agent-clock", 0)?;
         step("server-clock", 0)?;
         t.undisturbed(6 * SECOND).await?;
         t.old().kill(MACHINE).await;
-        t.blocked("lacks the last").await?;
+        t.blocked("is missing the last").await?;
         old_primary_returns(t).await
     })
     .await
@@ -115,7 +116,7 @@ async fn a_candidate_with_a_full_disk_is_not_promoted() -> Result<()> {
         t.blocked("").await?;
         ensure!(ground.log("pg-b agent").contains("No space left"), "its agent does not say why");
         disk.free("others")?;
-        t.cell.wait_for("it is promoted once there is room", |line| line.primary.as_deref() == Some("pg-b")).await?;
+        t.cell.wait_for("it is promoted once there is free space", |line| line.primary.as_deref() == Some("pg-b")).await?;
         Ok(())
     })
     .await
@@ -125,7 +126,7 @@ async fn starve(t: &Trial) -> Result<()> {
     t.cell.members[t.primary].starve(&[&t.cell.members[t.standbys()[0]].name]).await
 }
 
-/// It is fenced, and alone holds the last rows: it is elected like any other.
+/// The old primary is fenced but alone has the last rows, so it is elected like any other candidate.
 async fn old_primary_returns(t: &mut Trial) -> Result<()> {
     t.old().start()?;
     ensure!(t.load.goes_on_for(SECOND).await?.door == t.primary);

@@ -1,4 +1,4 @@
-//! Clients of a real database behind a real Envoy and a real edge, each at another of two servers.
+//! Clients of a real database behind a real Envoy and a real edge, each connected to a different server.
 
 use crate::databases::trial::CELLS;
 use anyhow::{Context, Result, ensure};
@@ -24,7 +24,7 @@ struct Proxied {
 }
 
 impl Proxied {
-    /// Waits until a row that was sent after `since_ns` is acknowledged through each proxy; milliseconds until then.
+    /// Waits until a row sent after `since_ns` is acknowledged through each proxy. Returns the milliseconds that took.
     async fn writes_after(&self, since_ns: u64) -> Result<[u64; 2]> {
         let first = |door| self.load.first(move |ack| ack.door == door && ack.sent_ns > since_ns);
         Ok([first(ENVOY).await?, first(EDGE).await?].map(|ack| (ack.acked_ns - since_ns) / 1_000_000))
@@ -35,16 +35,16 @@ impl Proxied {
     }
 }
 
-/// Plays a story, and looks afterwards whether every row is there that was acknowledged through a proxy.
+/// Runs a scenario, then checks that every row acknowledged through a proxy exists.
 async fn played(story: impl AsyncFnOnce(&mut Proxied) -> Result<()>) -> Result<()> {
     let _turn = CELLS.acquire().await?;
     let ground = Ground::on_loopback()?;
     if !Cell::is_possible() || find_envoy(&ground).is_none() {
-        return left_out("it takes PostgreSQL, etcd and Envoy: `cargo xtask setup` brings them");
+        return left_out("PostgreSQL, etcd and Envoy are required: run `cargo xtask setup`");
     }
     let routes = [Routes::free(&ground)?, Routes::free(&ground)?];
     let cell = Cell::start(ground, &Plan { servers: 2, routes: Some(routes[ENVOY]), ..Plan::default() }).await?;
-    let follower = 1 - until("a server drives", PATIENCE, || cell.driver()).await?.0;
+    let follower = 1 - until("a server is coordinator", PATIENCE, || cell.driver()).await?.0;
     let envoy = start_envoy(&cell.ground, &cell.servers[follower]).await?;
     let edge = start_edge(&cell.ground, &cell.servers[1 - follower], routes[EDGE])?;
     let mut all =
@@ -72,7 +72,7 @@ async fn reads_at_a_standby(route: SocketAddr) -> Result<()> {
     .await
 }
 
-/// Whether the report has entries with these words, in this order.
+/// Whether the report has entries containing these fragments, in this order.
 fn tells(line: &DatabaseLine, words: &[&str]) -> bool {
     let mut entries = line.timeline.iter();
     words.iter().all(|words| entries.any(|entry| entry.text.contains(words)))
@@ -88,7 +88,7 @@ async fn a_place_with_traffic_and_the_primary_is_lost_and_one_report_tells_of_bo
         })
         .await?;
         let idle = [session(all.routes[ENVOY].writer).await?, session(all.routes[EDGE].writer).await?];
-        // Frozen, not killed: its sockets stay open, so that only the proxies can end the sessions.
+        // Pause rather than kill it: its sockets stay open, so only the proxies can end the sessions.
         all.cell.members[0].signal(MACHINE, Signal::SIGSTOP);
         all.cell.fleet.endpoints[0].kill().await;
         let lost_ns = now_ns();
@@ -106,7 +106,7 @@ async fn a_place_with_traffic_and_the_primary_is_lost_and_one_report_tells_of_bo
                 && tells(line, &["to down"])
                 && tells(line, &["safety (", "edges took"])
         };
-        all.cell.wait_for("the report is whole", whole).await?;
+        all.cell.wait_for("the report is complete", whole).await?;
         let report = all.cell.tidegate(&["explain", "database", "payroll"]).await?;
         ensure!(report.contains("traffic, generation") && report.contains("is routed"), "{report}");
         eprintln!("{report}");
@@ -118,11 +118,11 @@ async fn a_place_with_traffic_and_the_primary_is_lost_and_one_report_tells_of_bo
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proxy_that_hangs_holds_up_no_switchover_and_turns_when_it_wakes() -> Result<()> {
     played(async |all| {
-        all.cell.wait_for("pg-b could follow", |line| line.serves && line.outlook.is_empty()).await?;
+        all.cell.wait_for("pg-b is promotable", |line| line.serves && line.outlook.is_empty()).await?;
         all.proxies[ENVOY].signal(Signal::SIGSTOP);
         all.cell.tidegate(&["switchover", "payroll", "--to", "pg-b", "--reason", "practice"]).await?;
         let line = all.cell.wait_for("ROUTING ends", |line| tells(line, &["is routed", "is rebuilding"])).await?;
-        // Of two, or of one once its server has given Envoy up.
+        // The total is two, or one once the server has dropped Envoy.
         ensure!(tells(&line, &["leads to pg-b; acknowledged by 1 of"]), "{line:?}");
         all.proxies[ENVOY].signal(Signal::SIGCONT);
         all.writes_after(now_ns()).await?;
@@ -148,10 +148,11 @@ async fn sessions_outlive_all_servers_and_an_edge_that_restarts_alone_has_no_wri
         all.proxies[EDGE].kill().await;
         all.proxies[EDGE] = start_edge(&all.cell.ground, &all.cell.servers[1 - all.follower], all.routes[EDGE])?;
         reads_at_a_standby(all.routes[EDGE].reader).await?;
-        ensure!(TcpStream::connect(all.routes[EDGE].writer).await.is_err(), "a writer route came from the disk");
+        ensure!(TcpStream::connect(all.routes[EDGE].writer).await.is_err(), "a writer route was loaded from disk");
         all.cell.servers.iter_mut().try_for_each(|server| server.start())?;
         all.both_hold_the_route().await?;
-        // Beyond Envoy's drain time: had a new server taken the route away for a moment, the session would be gone.
+        // Wait past Envoy's drain time. If a new server had briefly removed the route, the session would be closed by
+        // now.
         all.writes_after(now_ns() + 2_000_000_000).await?;
         Ok(kept.batch_execute("insert into written values (1)").await?)
     })

@@ -1,4 +1,4 @@
-//! A cell under load that suffers one fault after another, and what must hold after each.
+//! Injects a sequence of faults into a database under load, and checks invariants after each.
 
 use anyhow::{Context, Result, ensure};
 use std::sync::Arc;
@@ -7,27 +7,27 @@ use tidegate_harness::databases::{Cell, Evidence, Ground, Load, Member, Plan, Se
 use tokio::sync::Semaphore;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
-/// Longer than a lease: a primary that still serves after this has renewed it.
+/// Longer than a lease, so a primary that still serves after this has renewed it.
 pub(crate) const LEASE: Duration = Duration::from_secs(5);
-pub(crate) const MISSING: &str = "it takes PostgreSQL and etcd: `cargo xtask setup` brings them";
-/// Cells at one time: each is some forty processes, and all share one disk.
+pub(crate) const MISSING: &str = "PostgreSQL and etcd are required: run `cargo xtask setup`";
+/// Limits concurrent test databases. Each has about forty processes, and all share one disk.
 pub(crate) static CELLS: Semaphore = Semaphore::const_new(2);
 
 pub(crate) struct Trial {
     pub load: Load,
     pub cell: Cell,
-    /// Who was primary when the database was last steady.
+    /// The primary when the database was last steady.
     pub primary: usize,
 }
 
 impl Trial {
-    /// Plays `faults` on loopback, and [recovers](Self::recover) at the end.
+    /// Runs `faults` on loopback, and [recovers](Self::recover) at the end.
     pub(crate) async fn run(plan: Plan, faults: impl AsyncFnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let _turn = CELLS.acquire().await?;
         Self::run_on(Ground::on_loopback()?, plan, faults).await
     }
 
-    /// The same for whoever holds one of [`CELLS`].
+    /// Like [`Self::run`], for callers that already hold a permit of [`CELLS`].
     pub(crate) async fn run_on(
         ground: Arc<Ground>,
         plan: Plan,
@@ -50,7 +50,7 @@ impl Trial {
         &mut self.cell.members[self.primary]
     }
 
-    /// The numbers of the others, the most preferred first.
+    /// Indexes of the standbys, most preferred first.
     pub(crate) fn standbys(&self) -> Vec<usize> {
         (0..self.cell.members.len()).filter(|i| *i != self.primary).collect()
     }
@@ -61,14 +61,14 @@ impl Trial {
         Ok(self.load.first(|ack| ack.door != self.primary && ack.acked_ns > now).await?.door)
     }
 
-    /// Writes go on for `time`, and none fails.
+    /// Checks that writes continue for `time` without failures.
     pub(crate) async fn undisturbed(&self, time: Duration) -> Result<()> {
         let door = self.load.goes_on_for(time).await?.door;
         ensure!(door == self.primary && self.load.failed() == 0, "{} writes failed; {door} serves", self.load.failed());
         Ok(())
     }
 
-    /// Waits until the database is blocked with `why` among the reasons, and sees that no gate is open.
+    /// Waits until the database is blocked with `why` among the reasons, and checks that no gate is open.
     pub(crate) async fn blocked(&self, why: &str) -> Result<()> {
         self.cell
             .wait_for(why, |line| line.phase == "blocked" && line.obstacles.iter().any(|o| o.why.contains(why)))
@@ -77,7 +77,8 @@ impl Trial {
         Ok(())
     }
 
-    /// Starts all that was killed and waits for a steady database. It has every acknowledged row, and never had two primaries.
+    /// Restarts everything that was killed and waits for a steady database. Checks that it has every acknowledged row
+    /// and never had two primaries.
     pub(crate) async fn recover(&mut self, from: &str) -> Result<()> {
         self.cell.members.iter_mut().try_for_each(Member::start)?;
         self.cell.servers.iter_mut().try_for_each(Server::start)?;

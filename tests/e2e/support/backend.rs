@@ -1,5 +1,5 @@
-//! A backend: answers every request with its own region's name and counts it. It can hold its answers back, fail all but its
-//! health path, and be ended.
+//! A test backend that answers every request with its region's name and counts it. It can be made to hang, or to fail
+//! everything except health checks.
 
 use anyhow::Result;
 use std::net::SocketAddr;
@@ -12,9 +12,8 @@ use tokio::task::{JoinHandle, JoinSet};
 /// One listening address of a region.
 #[derive(Debug)]
 pub struct Backend {
-    /// Where it listens.
     pub address: SocketAddr,
-    /// Requests answered, health checks apart.
+    /// Requests answered, excluding health checks.
     pub served: Arc<AtomicU64>,
     holding: Arc<AtomicBool>,
     lying: Arc<AtomicBool>,
@@ -22,10 +21,10 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// Listens on `ip` with a free port, or on exactly `address` when it must come back.
+    /// Listens on `address`. Use port 0 for a free port, or the previous address to restart a backend.
     ///
     /// # Errors
-    /// When the address cannot be had.
+    /// If the address cannot be bound.
     pub async fn start(region: &str, address: SocketAddr) -> Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
@@ -40,7 +39,7 @@ impl Backend {
                 let (region, count) = (region.clone(), Arc::clone(&count));
                 let (hold, lie) = (Arc::clone(&hold), Arc::clone(&lie));
                 open.spawn(async move {
-                    // A client that goes away ends only its own connection.
+                    // A client disconnect affects only its own connection.
                     let _ = answer(stream, &region, &count, (&hold, &lie)).await;
                 });
                 while open.try_join_next().is_some() {}
@@ -49,12 +48,12 @@ impl Backend {
         Ok(Self { address, served, holding, lying, task })
     }
 
-    /// From now on connections and requests are taken and never answered.
+    /// Makes the backend accept connections and requests but never respond.
     pub fn hold(&self) {
         self.holding.store(true, Ordering::Relaxed);
     }
 
-    /// From now on every request is answered 503, and the health path well.
+    /// Makes the backend return 503 for everything except health checks.
     pub fn lie(&self) {
         self.lying.store(true, Ordering::Relaxed);
     }

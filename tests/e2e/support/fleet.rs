@@ -1,9 +1,9 @@
-//! The configuration of the fleets: two clouds, one place outside, one service, one class; the wide one has a third
-//! cloud and two vantages everywhere.
+//! Configuration of the test fleets. The small one has two providers, one outside location, one service and one class.
+//! The wide one adds a third provider and has two vantages per location.
 
 use std::net::SocketAddr;
 
-/// Addresses of everything.
+/// All addresses of a fleet.
 #[derive(Debug, Clone)]
 pub struct Addresses {
     /// Endpoints of `one/a`.
@@ -12,15 +12,15 @@ pub struct Addresses {
     pub two: Vec<SocketAddr>,
     /// Endpoints of `three/c`; none in the small fleet.
     pub three: Vec<SocketAddr>,
-    /// Gossip of the vantages, in the order of [`vantages`].
+    /// Gossip addresses of the vantages, in the order of [`vantages`].
     pub gossip: Vec<SocketAddr>,
-    /// References.
+    /// Reference hosts.
     pub references: Vec<SocketAddr>,
-    /// Where edges listen.
+    /// Listen address of the edges.
     pub listener: SocketAddr,
 }
 
-/// Names and places of the vantages, in the order of the configuration.
+/// Names and regions of the vantages, in configuration order.
 #[must_use]
 pub fn vantages(wide: bool) -> &'static [(&'static str, &'static str)] {
     if wide {

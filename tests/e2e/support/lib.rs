@@ -1,7 +1,7 @@
-//! A small real fleet on loopback: server, probers, backends, a real Envoy, each a process of its own.
+//! Runs a small fleet on loopback: server, probers, backends and a real Envoy.
 //!
-//! Owns start, readiness and end of processes. Every wait is on a condition and bounded; every port is picked free;
-//! only processes that were started here are ended, by their id.
+//! Every wait is bounded and on a condition, every port is picked dynamically, and only processes started here are
+//! stopped, by pid.
 
 pub mod backend;
 pub mod fleet;
@@ -27,10 +27,10 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Asks `condition` until it gives a value, at most for `limit`.
+/// Polls `condition` until it succeeds, for at most `limit`.
 ///
 /// # Errors
-/// Names `what` and the last reason when the time is over.
+/// On timeout, returns `what` and the last error.
 pub async fn until<T, F>(what: &str, limit: Duration, mut condition: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
@@ -45,30 +45,30 @@ where
     }
 }
 
-/// Whether real parts may be missing: `cargo xtask test` says that they may not.
+/// Whether a missing dependency must fail a test rather than skip it. Set by `cargo xtask test`.
 #[must_use]
 pub fn real_parts_required() -> bool {
     std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required")
 }
 
-/// For a test that cannot run here, because of `want`: aloud it is left out, unless real parts are required.
+/// Reports that a test is skipped because `want` is missing.
 ///
 /// # Errors
-/// Says `want` where all is to be tested.
+/// Fails with `want` if real dependencies are required.
 pub fn left_out(want: &str) -> Result<()> {
     left_out_if(want, !real_parts_required())
 }
 
 fn left_out_if(want: &str, may_be: bool) -> Result<()> {
     if !may_be {
-        bail!("{want}; where real parts are required this is no reason to leave a test out");
+        bail!("{want}; tests may not be skipped when TIDEGATE_REAL_PARTS=required");
     }
     eprintln!("skipped: {want}");
     Ok(())
 }
 
-/// What is said where there is no Envoy.
-pub const NO_ENVOY: &str = "no Envoy on PATH nor in target/tools: `cargo xtask setup` brings it";
+/// Skip reason when Envoy is missing.
+pub const NO_ENVOY: &str = "Envoy is not on PATH or in target/tools: run `cargo xtask setup`";
 
 #[cfg(test)]
 mod tests {

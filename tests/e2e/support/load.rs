@@ -1,4 +1,4 @@
-//! A steady stream of requests through one proxy; counts those that failed.
+//! Sends a steady stream of requests through one proxy and counts failures.
 
 use crate::stand::client;
 use anyhow::Result;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Requests in a steady stream until told to stop.
+/// Sends requests at a steady rate until stopped.
 #[derive(Debug)]
 pub struct Load {
     stop: Arc<AtomicBool>,
@@ -17,10 +17,10 @@ pub struct Load {
 }
 
 impl Load {
-    /// A GET every 10 ms to the proxy at `listener`.
+    /// Sends a GET every 10 ms to the proxy at `listener`.
     ///
     /// # Errors
-    /// When no client can be made.
+    /// If the client cannot be built.
     pub fn start(listener: SocketAddr) -> Result<Self> {
         let request = client()?.get(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
         Ok(Self::repeat(request, Duration::from_millis(10)))
@@ -45,16 +45,16 @@ impl Load {
         Self { stop, sent, failed, task }
     }
 
-    /// Sent and failed so far.
+    /// Requests sent and failed so far.
     #[must_use]
     pub fn so_far(&self) -> (u64, u64) {
         (self.sent.load(Ordering::Relaxed), self.failed.load(Ordering::Relaxed))
     }
 
-    /// Ends it; sent and failed.
+    /// Stops the load and returns the numbers sent and failed.
     ///
     /// # Errors
-    /// When the stream itself broke.
+    /// If the load task panicked.
     pub async fn end(self) -> Result<(u64, u64)> {
         self.stop.store(true, Ordering::Relaxed);
         let counts = (self.sent, self.failed);

@@ -1,4 +1,4 @@
-//! A real Prometheus and a real Alertmanager with the shipped files, and whoever they wake.
+//! Runs a real Prometheus and Alertmanager with the shipped configuration, plus a webhook receiver.
 
 use crate::process::Process;
 use crate::stand::{HOME, PATIENCE, client, flat, free};
@@ -16,12 +16,12 @@ use tokio::task::JoinSet;
 
 type Told = Arc<Mutex<Vec<(String, Value)>>>;
 
-/// Alertmanager, Prometheus, and a receiver of webhooks that keeps what it is told.
+/// Alertmanager, Prometheus, and a webhook receiver that records notifications.
 #[derive(Debug)]
 pub struct OnCall {
-    /// The Alertmanager; it may be killed and started again.
+    /// The Alertmanager process, which may be killed and restarted.
     pub alertmanager: Process,
-    /// Where it listens.
+    /// Alertmanager's listen address.
     pub address: SocketAddr,
     told: Told,
     dir: TempDir,
@@ -32,7 +32,7 @@ fn installed(program: &str) -> Result<Option<PathBuf>> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|dir| dir.join(program)).find(|p| p.is_file());
     if found.is_none() {
-        left_out(&format!("no {program} on PATH: `cargo xtask setup` brings it"))?;
+        left_out(&format!("{program} is not on PATH: run `cargo xtask setup`"))?;
     }
     Ok(found)
 }
@@ -50,14 +50,14 @@ pub fn shipped(name: &str) -> Result<PathBuf> {
 }
 
 impl OnCall {
-    /// Starts receiver and Alertmanager; none where this machine has no Alertmanager and none is required.
+    /// Starts the receiver and Alertmanager. Returns `None` if Alertmanager is missing and not required.
     ///
     /// # Errors
-    /// When it does not come up.
+    /// If it fails to start.
     pub async fn start() -> Result<Option<Self>> {
         let Some(program) = installed("prometheus-alertmanager")? else { return Ok(None) };
         let (dir, listener, told) = (tempfile::tempdir()?, TcpListener::bind((HOME, 0)).await?, Told::default());
-        // The shipped file, with the addresses of one's own receivers put in as it asks.
+        // Use the shipped file with our receiver's address substituted, as its comments instruct.
         let text = fs::read_to_string(shipped("alertmanager/alertmanager.yml")?)?;
         let own = text.replace("127.0.0.1:9095", &listener.local_addr()?.to_string());
         ensure!(own != text, "the shipped Alertmanager has no receiver at 127.0.0.1:9095");
@@ -76,20 +76,21 @@ impl OnCall {
         ready.await.map(|_| ()).with_context(|| self.alertmanager.printed())
     }
 
-    /// Starts the Alertmanager again, at the same address and on its data.
+    /// Restarts Alertmanager with the same address and data.
     ///
     /// # Errors
-    /// When it does not come up.
+    /// If it fails to start.
     pub async fn restart(&mut self) -> Result<()> {
-        let program = installed("prometheus-alertmanager")?.context("it was there a moment ago")?;
+        let program = installed("prometheus-alertmanager")?.context("Alertmanager is no longer installed")?;
         self.alertmanager = alertmanager(&program, self.dir.path(), self.address)?;
         self.ready().await
     }
 
-    /// A Prometheus with the shipped rules that scrapes the server at `api`; none where there is none on this machine.
+    /// Starts a Prometheus with the shipped rules that scrapes the server at `api`. Returns `None` if it is not
+    /// installed.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it cannot be started.
     pub fn prometheus(&self, api: SocketAddr) -> Result<Option<Process>> {
         let Some(program) = installed("prometheus")? else { return Ok(None) };
         let (dir, at) = (self.dir.path(), free(HOME)?);
@@ -109,18 +110,18 @@ impl OnCall {
         Process::start(&program, &args, &dir.join("prometheus.log")).map(Some)
     }
 
-    /// What the Alertmanager holds, ended alerts included for a while.
+    /// The alerts that Alertmanager holds, briefly including resolved ones.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// If the request fails.
     pub async fn alerts(&self) -> Result<Vec<Value>> {
         self.ask("alerts").await
     }
 
-    /// The same by group: one message tells of all that stand in one.
+    /// The alerts by group. Each group is sent as one notification.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// If the request fails.
     pub async fn groups(&self) -> Result<Vec<Value>> {
         self.ask("alerts/groups").await
     }
@@ -130,7 +131,7 @@ impl OnCall {
         Ok(serde_json::from_str(&answer.error_for_status()?.text().await?)?)
     }
 
-    /// Every alert that was sent to `path`, in order, as it was then.
+    /// Every alert delivered to `path`, in order and as it was sent.
     #[must_use]
     pub fn told(&self, path: &str) -> Vec<Value> {
         let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
@@ -144,7 +145,7 @@ fn alertmanager(program: &Path, dir: &Path, address: SocketAddr) -> Result<Proce
         format!("--config.file={}", dir.join("alertmanager.yml").display()),
         format!("--storage.path={}", dir.join("alertmanager").display()),
         format!("--web.listen-address={address}"),
-        // One alone: no gossip with others, and no port for it.
+        // Disable clustering, so that no gossip port is needed.
         "--cluster.listen-address=".to_owned(),
     ];
     Process::start(program, &args, &dir.join("alertmanager.log"))
@@ -155,18 +156,18 @@ async fn receive(listener: TcpListener, told: Told) {
     while let Ok((stream, _)) = listener.accept().await {
         let told = Arc::clone(&told);
         open.spawn(async move {
-            // Who goes away ends only its own connection.
+            // A client disconnect affects only its own connection.
             let _ = messages(stream, &told).await;
         });
     }
 }
 
-/// Takes one message after the other.
+/// Reads and records webhook requests from one connection.
 async fn messages(stream: TcpStream, told: &Told) -> Result<()> {
     let mut stream = BufReader::new(stream);
     loop {
         let (mut first, mut length) = (String::new(), 0);
-        ensure!(stream.read_line(&mut first).await? > 0, "it has gone");
+        ensure!(stream.read_line(&mut first).await? > 0, "connection closed");
         loop {
             let mut line = String::new();
             stream.read_line(&mut line).await?;

@@ -1,4 +1,5 @@
-//! What only some tests need: our own edge, a lying prober, chance, and the machine for oneself.
+//! Helpers that only some tests need: Tidegate's edge, a faulty prober, seeded randomness, and exclusive use of the
+//! host.
 
 use crate::fleet::vantages;
 use crate::pki;
@@ -12,17 +13,17 @@ use std::net::SocketAddr;
 use tidegate_api::{DecisionDetail, Verdicts};
 use tokio::sync::RwLockWriteGuard;
 
-/// The machine without any stand beside: for what measures times.
+/// Waits for exclusive use of the host, for tests that measure time.
 pub async fn alone() -> RwLockWriteGuard<'static, ()> {
     MACHINE.write().await
 }
 
-/// Seeded chance; the seed is printed, and `TIDEGATE_SEED` plays it again.
+/// Seeded random number generator. The seed is printed, and `TIDEGATE_SEED` replays it.
 #[derive(Debug)]
 pub struct Chance(u64);
 
 impl Chance {
-    /// A new seed, or the one that was asked for.
+    /// Uses `TIDEGATE_SEED` if set, and a random seed otherwise.
     #[must_use]
     pub fn new() -> Self {
         let asked = std::env::var("TIDEGATE_SEED").ok().and_then(|s| s.parse().ok());
@@ -47,23 +48,22 @@ impl Default for Chance {
     }
 }
 
-/// Our own edge.
+/// A running `edge-proxy`.
 #[derive(Debug)]
 pub struct Edge {
-    /// The process.
     pub process: Process,
-    /// Where it takes requests.
+    /// Listen address for requests.
     pub listener: SocketAddr,
-    /// Where it shows its metrics.
+    /// Metrics address.
     pub admin: SocketAddr,
     args: Vec<String>,
 }
 
 impl Edge {
-    /// Starts it again, at the same addresses and with the same state on disk.
+    /// Restarts the edge with the same addresses and on-disk state.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it cannot be started.
     pub fn restart(&mut self) -> Result<()> {
         self.process = Process::start(&program("edge-proxy")?, &self.args, &self.process.log)?;
         Ok(())
@@ -71,15 +71,15 @@ impl Edge {
 }
 
 impl Stand {
-    /// Starts our edge beside the Envoy, on a listener of its own; returns when it answers.
+    /// Starts an edge on its own listener and waits until it serves.
     ///
     /// # Errors
-    /// When it does not come up.
+    /// If it fails to start.
     pub async fn edge(&self) -> Result<Edge> {
         self.edge_as("edge-1").await
     }
 
-    /// The same by another name.
+    /// Like [`Self::edge`], with the given node name.
     ///
     /// # Errors
     /// As [`Self::edge`].
@@ -113,21 +113,21 @@ impl Stand {
         Ok(())
     }
 
-    /// Ends prober `i` and starts it as on a machine whose clock is ahead by so many milliseconds; false where this machine has
-    /// nothing to do that with and need not.
+    /// Restarts prober `i` with its wall clock `ms` milliseconds ahead. Returns false if libfaketime is missing and not
+    /// required.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it cannot be started.
     pub fn restart_prober_ahead(&mut self, i: usize, ms: u32) -> Result<bool> {
         let folders = fs::read_dir("/usr/lib")?.filter_map(|f| Some(f.ok()?.path()));
         let Some(library) = folders.map(|f| f.join("faketime/libfaketimeMT.so.1")).find(|f| f.is_file()) else {
-            crate::left_out("no libfaketime: `cargo xtask setup` brings it")?;
+            crate::left_out("libfaketime not found: run `cargo xtask setup`")?;
             return Ok(false);
         };
         let env = [
             ("LD_PRELOAD", library.display().to_string()),
             ("FAKETIME", format!("+{}.{:03}", ms / 1_000, ms % 1_000)),
-            // A clock that is off still runs.
+            // Skew only the wall clock.
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
         ];
         self.probers[i].kill_nine()?;
@@ -135,20 +135,20 @@ impl Stand {
         Ok(true)
     }
 
-    /// Ends prober `i` and starts it with a list of its own, in which the targets at `dead` stand at a port where
-    /// nobody listens: it will swear that they are dead.
+    /// Restarts prober `i` with its own target list, in which the targets at `dead` point to a closed port, so that it
+    /// reports them down.
     ///
     /// # Errors
-    /// When the revision cannot be learnt or the prober cannot be started.
+    /// If the revision cannot be read or the prober cannot be started.
     pub async fn make_prober_lie(&mut self, i: usize, dead: &[SocketAddr]) -> Result<()> {
-        let decision = self.status().await?.decision.context("nothing is decided yet")?;
+        let decision = self.status().await?.decision.context("no decision yet")?;
         let detail: DecisionDetail = serde_json::from_str(&self.get(&format!("/v1/decisions/{}", decision.id)).await?)?;
         let closed = free(ip(69, 1))?;
         let check = serde_json::json!({
             "kind": { "http": { "path": "/healthz", "host": "shop.test" } },
             "interval_ms": 250, "timeout_ms": 250, "unhealthy_after": 2, "healthy_after": 2,
         });
-        // The order of the configuration, which is the order of the server's own list.
+        // Use configuration order, which matches the server's own list.
         let all = [&self.at.one, &self.at.two, &self.at.three].into_iter().flatten();
         let targets = all.enumerate().map(|(n, address)| {
             let at = if dead.contains(address) { closed } else { *address };
@@ -186,7 +186,7 @@ impl Stand {
     /// `/v1/verdicts`.
     ///
     /// # Errors
-    /// When it is not answered.
+    /// If the request fails.
     pub async fn verdicts(&self) -> Result<Verdicts> {
         Ok(serde_json::from_str(&self.get("/v1/verdicts").await?)?)
     }
@@ -201,10 +201,10 @@ impl Stand {
         found.map(|v| v.health).with_context(|| format!("no verdict on {kind} {name}"))
     }
 
-    /// Every decision replays to the same bytes, and the journal's chain holds.
+    /// Checks that every decision replays to identical bytes and that the journal's hash chain is intact.
     ///
     /// # Errors
-    /// When one does not.
+    /// If either check fails.
     pub fn records_hold(&self) -> Result<()> {
         let replayed = self.tidegate(&["replay", "all"])?;
         ensure!(replayed.lines().count() > 0 && replayed.lines().all(|l| l.starts_with("+ ok")), "{replayed}");
@@ -213,10 +213,10 @@ impl Stand {
     }
 }
 
-/// Waits until the proxy at `listener` answers for the class.
+/// Waits until the proxy at `listener` serves the test class.
 ///
 /// # Errors
-/// When it does not in time.
+/// On timeout.
 pub async fn answers(listener: SocketAddr) -> Result<()> {
     let client = client()?;
     until("the proxy answers for the class", PATIENCE, || async {

@@ -1,5 +1,5 @@
-//! Certificates of a stand whose parts speak TLS, made by `tidegate pki` as people make them. A stand has them if its
-//! directory has an authority; all parts read them where they were made.
+//! Certificates for a testbed that uses TLS, created with `tidegate pki` as an operator would. TLS is on if the
+//! testbed's directory contains a CA, and all components read the files in place.
 
 use crate::process::{Process, program};
 use crate::stand::{HOME, PATIENCE, Stand};
@@ -9,21 +9,21 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tidegate_identity::{Access, Identity};
 
-/// The authority's directory in the stand's.
+/// The CA's subdirectory in the testbed.
 const HOUSE: &str = "pki";
-/// What every part logs when it has taken new files.
+/// Logged by every component when it has loaded new certificate files.
 const TAKEN: &str = "certificate read";
 
 fn ca(dir: &Path) -> PathBuf {
     dir.join(HOUSE).join("ca.pem")
 }
 
-/// How the API and gRPC are addressed.
+/// URL scheme of the API and gRPC.
 pub(crate) fn scheme(dir: &Path) -> &'static str {
     if ca(dir).exists() { "https" } else { "http" }
 }
 
-/// The flags by which the part `name` speaks TLS; none where the stand speaks plain text.
+/// TLS flags for the component `name`. Empty if the testbed uses plaintext.
 #[must_use]
 pub fn flags(dir: &Path, name: &str) -> Vec<String> {
     if !ca(dir).exists() {
@@ -33,22 +33,22 @@ pub fn flags(dir: &Path, name: &str) -> Vec<String> {
     ["--tls-cert".to_owned(), own.display().to_string(), "--tls-ca".to_owned(), ca(dir).display().to_string()].into()
 }
 
-/// The environment of `tidegate`: whom it trusts. Its token says who asks.
+/// The environment variable that gives `tidegate` its CA. It authenticates with a token.
 pub(crate) fn trust(dir: &Path) -> Option<(&'static str, PathBuf)> {
     Some(("TIDEGATE_TLS_CA", ca(dir))).filter(|(_, file)| file.exists())
 }
 
-/// Runs `tidegate pki` in `dir`, and wants it to succeed.
+/// Runs `tidegate pki` in `dir`.
 ///
 /// # Errors
-/// With its words, when it does not.
+/// Returns its error output if it fails.
 pub fn pki(dir: &Path, args: &[&str]) -> Result<String> {
     let out = Command::new(program("tidegate")?).arg("pki").args(args).current_dir(dir).output()?;
     ensure!(out.status.success(), "pki {}: {}", args.join(" "), String::from_utf8_lossy(&out.stderr));
     Ok(String::from_utf8(out.stdout)?)
 }
 
-/// An authority, and a certificate for every part of the small fleet.
+/// Creates a CA and a certificate for every component of the small fleet.
 pub(crate) fn make(dir: &Path, probers: impl Iterator<Item = &'static str>) -> Result<()> {
     pki(dir, &["init"])?;
     add_server(dir, "server-1")?;
@@ -60,7 +60,7 @@ pub(crate) fn make(dir: &Path, probers: impl Iterator<Item = &'static str>) -> R
     Ok(())
 }
 
-/// A certificate for one more server, where the parts have any.
+/// Issues a certificate for an additional server, if TLS is on.
 pub(crate) fn add_server(dir: &Path, name: &str) -> Result<()> {
     if ca(dir).exists() {
         pki(dir, &["issue", "server", name, "--san", &HOME.to_string()])?;
@@ -68,7 +68,7 @@ pub(crate) fn add_server(dir: &Path, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Lets an HTTP client trust the stand's authority, if there is one.
+/// Makes an HTTP client trust the testbed's CA, if there is one.
 pub(crate) fn trusting(client: reqwest::ClientBuilder, dir: &Path) -> Result<reqwest::ClientBuilder> {
     let access = Access { tls_ca: trust(dir).map(|(_, file)| file), ..Access::default() };
     Ok(match Identity::of_anybody(&access)? {
@@ -78,10 +78,10 @@ pub(crate) fn trusting(client: reqwest::ClientBuilder, dir: &Path) -> Result<req
 }
 
 impl Stand {
-    /// Changes files by `tidegate pki`, and waits until all servers, the probers and these `edges` have taken them.
+    /// Runs `tidegate pki` and waits until all servers, the probers and `edges` have loaded the new files.
     ///
     /// # Errors
-    /// When one does not in time: says which.
+    /// On timeout, names the component that has not.
     pub async fn change_certificates(&self, edges: &[&Process], args: &[&str]) -> Result<()> {
         let others = self.others.iter().map(|other| &other.process);
         let parts = [&self.server].into_iter().chain(others).chain(&self.probers).chain(edges.iter().copied());
@@ -90,7 +90,7 @@ impl Stand {
         let before: Vec<usize> = parts.iter().map(|part| count(part)).collect();
         pki(self.file("").as_path(), args)?;
         for (part, before) in parts.iter().zip(before) {
-            until("new certificates are taken", PATIENCE, || async {
+            until("new certificates are loaded", PATIENCE, || async {
                 ensure!(count(part) > before, "{} has not", part.log.display());
                 Ok(())
             })

@@ -1,4 +1,4 @@
-//! The stage's own stories, played by its program as a person plays them.
+//! Runs the harness's scenarios through `tidegate-stage`, as a user would.
 
 use crate::{Process, program};
 use anyhow::{Context, Result, ensure};
@@ -8,13 +8,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// Patience for a summary from files alone.
+/// Time allowed for `verify-run`.
 const VERIFY: Duration = Duration::from_secs(30);
 
-/// Plays `demo --headless` with these arguments as well. Its raw files are in `dir/runs`. Gives its JSON and what it printed.
+/// Runs `demo --headless` with additional arguments, keeping raw files in `dir/runs`. Returns its JSON and its output.
 ///
 /// # Errors
-/// When it takes longer than `limit`, or something did not hold.
+/// If it exceeds `limit` or an invariant is violated.
 pub async fn demo(args: &[&str], dir: &Path, limit: Duration) -> Result<(Value, String)> {
     let text = |name: &str| dir.join(name).display().to_string();
     let files = ["--json", &text("demo.json"), "--runs", &text("runs")].map(str::to_owned);
@@ -23,7 +23,7 @@ pub async fn demo(args: &[&str], dir: &Path, limit: Duration) -> Result<(Value, 
     let ended = match demo.end(limit).await {
         Ok(ended) => ended,
         Err(error) => {
-            // SIGTERM lets it take its own parts down.
+            // SIGTERM lets it stop its own child processes.
             demo.signal(Signal::SIGTERM)?;
             let _ = demo.end(Duration::from_secs(10)).await;
             return Err(error.context(demo.printed()));
@@ -34,10 +34,10 @@ pub async fn demo(args: &[&str], dir: &Path, limit: Duration) -> Result<(Value, 
     Ok((json(&dir.join("demo.json"))?, demo.printed()))
 }
 
-/// The summary of what [`demo`] played in `dir`, from its raw files alone.
+/// Recomputes the summary of a [`demo`] run in `dir` from its raw files.
 ///
 /// # Errors
-/// When something in them does not hold.
+/// If they show a violation.
 pub async fn verify(dir: &Path) -> Result<Value> {
     let text = |name: &str| dir.join(name).display().to_string();
     let args = ["verify-run", &text("runs"), "--json", &text("again.json")].map(str::to_owned);

@@ -1,4 +1,4 @@
-//! One process: started with a log, ended by its id.
+//! A child process with a log file, stopped by pid.
 
 use anyhow::{Context, Result};
 use nix::sys::signal::{Signal, kill};
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-/// A built program of the workspace, or a tool.
+/// Path of a built workspace program or tool.
 ///
 /// # Errors
-/// When it is not built: says what to run.
+/// If it is not built. The error says what to run.
 pub fn program(name: &str) -> Result<PathBuf> {
     let exe = std::env::current_exe()?;
     let dir = exe.parent().and_then(Path::parent).context("the test binary is not in target/*/deps")?;
@@ -34,7 +34,7 @@ pub fn envoy() -> Option<PathBuf> {
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    /// What it printed so far.
+    /// Path of its log file.
     pub log: PathBuf,
 }
 
@@ -47,7 +47,7 @@ impl Process {
         Self::start_with(program, args, &[], log)
     }
 
-    /// The same with more environment.
+    /// Like [`Self::start`], with additional environment variables.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -76,38 +76,38 @@ impl Process {
         Ok(kill(self.pid(), signal)?)
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
-    /// When it cannot be waited for.
+    /// If killing or waiting fails.
     pub fn kill_nine(&mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// How it ended, if it has.
+    /// The exit status, if the process has exited.
     ///
     /// # Errors
-    /// When it cannot be asked.
+    /// If the status cannot be read.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// When it goes on for longer than `limit`.
+    /// If it is still running after `limit`.
     pub async fn end(&mut self, limit: Duration) -> Result<ExitStatus> {
         let log = self.log.clone();
-        crate::until(&format!("the end of {}", log.display()), limit, || {
+        crate::until(&format!("the exit of {}", log.display()), limit, || {
             let ended = self.child.try_wait();
-            async move { ended?.context("it still runs") }
+            async move { ended?.context("still running") }
         })
         .await
     }
 
-    /// What it printed.
+    /// Its output so far.
     #[must_use]
     pub fn printed(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
@@ -116,7 +116,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may be stopped; it may have ended already.
+        // It may be paused or may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -14,12 +14,11 @@ use tokio::sync::RwLockReadGuard;
 /// Three members on loopback.
 #[derive(Debug)]
 pub struct Remote {
-    /// The members.
     pub etcd: Etcd,
     dir: TempDir,
 }
 
-/// A cluster with the machine shared as stands share it: not with who measures times.
+/// A cluster that holds the shared host lock, which excludes tests that measure time.
 #[derive(Debug)]
 pub struct Shared {
     remote: Remote,
@@ -38,15 +37,15 @@ impl DerefMut for Shared {
 }
 
 impl Remote {
-    /// Starts it; none where there is no etcd on this machine and none is required.
+    /// Starts the cluster. Returns `None` if etcd is missing and not required.
     ///
     /// # Errors
-    /// When it does not come up.
+    /// If it fails to start.
     pub async fn start() -> Result<Option<Shared>> {
         let machine = MACHINE.read().await;
         Ok(Self::with(None, None).await?.map(|remote| Shared { remote, _machine: machine }))
     }
-    /// The same with the first member not yet started.
+    /// Like [`Self::start`], but leaves the first member stopped.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -54,7 +53,8 @@ impl Remote {
         let machine = MACHINE.read().await;
         Ok(Self::with(None, Some(0)).await?.map(|remote| Shared { remote, _machine: machine }))
     }
-    /// For who holds the machine already, or is about to start a stand, which shares it.
+    /// Starts the cluster without taking the host lock, for callers that already hold it or are about to start a
+    /// testbed.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -65,7 +65,7 @@ impl Remote {
     async fn with(guard: Option<&Guard>, away: Option<usize>) -> Result<Option<Self>> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|dir| dir.join("etcd").is_file()) {
-            left_out("no etcd on PATH: `cargo xtask setup` brings it")?;
+            left_out("etcd is not on PATH: run `cargo xtask setup`")?;
             return Ok(None);
         }
         let dir = tempfile::tempdir()?;
@@ -76,42 +76,42 @@ impl Remote {
         Ok(Some(Self { etcd, dir }))
     }
 
-    /// Where its data is.
+    /// Data directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// A store under `prefix`; it asks member 0 as long as that answers.
+    /// Opens a store under `prefix`. It uses member 0 as long as that responds.
     ///
     /// # Errors
-    /// When it cannot be opened.
+    /// If it cannot be opened.
     pub fn open(&self, prefix: &str) -> Result<Arc<tidegate_store_etcd::Etcd>> {
         self.open_at(prefix, 0)
     }
-    /// The same, with member `i` asked first.
+    /// Opens a store that tries member `i` first.
     ///
     /// # Errors
-    /// When it cannot be opened.
+    /// If it cannot be opened.
     pub fn open_at(&self, prefix: &str, i: usize) -> Result<Arc<tidegate_store_etcd::Etcd>> {
         let mut place: Place = self.etcd.place(prefix).parse()?;
         place.members.rotate_left(i);
         Ok(Arc::new(tidegate_store_etcd::Etcd::open(place)?))
     }
-    /// The same, knowing no member but `i`: cut off when that one is.
+    /// Opens a store that knows only member `i`, and so is cut off whenever that member is.
     ///
     /// # Errors
-    /// When it cannot be opened.
+    /// If it cannot be opened.
     pub fn open_alone(&self, prefix: &str, i: usize) -> Result<Arc<tidegate_store_etcd::Etcd>> {
         let mut place: Place = self.etcd.place(prefix).parse()?;
         place.members = vec![place.members.swap_remove(i)];
         Ok(Arc::new(tidegate_store_etcd::Etcd::open(place)?))
     }
 
-    /// A client of member `i` alone.
+    /// An etcd client for member `i` only.
     ///
     /// # Errors
-    /// When it has no address.
+    /// If its address is invalid.
     pub async fn client(&self, i: usize) -> Result<etcd_client::Client> {
         Ok(etcd_client::Client::connect([self.etcd.clients()[i].to_string()], None).await?)
     }

@@ -1,4 +1,4 @@
-//! Several servers on one store, and what each of them says.
+//! Testbed helpers for several servers that share a store.
 
 use crate::remote::Remote;
 use crate::stand::{PATIENCE, Stand};
@@ -9,15 +9,15 @@ use std::path::Path;
 use tidegate_api::{DriverState, Status};
 
 impl Stand {
-    /// The small fleet with three servers on a real etcd, all serving what the first one decides.
+    /// Starts the small fleet with three servers on a real etcd, with the first as leader.
     ///
     /// # Errors
-    /// When a part does not come up in time.
+    /// If a component does not start in time.
     pub async fn several(remote: &Remote) -> Result<Self> {
         let mut stand = Self::on_store(Path::new(&remote.etcd.place("/cell"))).await?;
         stand.add_server(2)?;
         stand.add_server(3)?;
-        until("all serve what the first one decides", PATIENCE, || async {
+        until("all servers serve the first one's plan", PATIENCE, || async {
             let first = stand.status().await?;
             for other in &stand.others {
                 let (there, driver) = (stand.status_at(other.api).await?, stand.driver_at(other.api).await?);
@@ -39,16 +39,16 @@ impl Stand {
     /// `/v1/status` of the server at `api`.
     ///
     /// # Errors
-    /// When it is not answered.
+    /// If the request fails.
     pub async fn status_at(&self, api: SocketAddr) -> Result<Status> {
         Ok(serde_json::from_str(&self.get_at(api, "/v1/status").await?)?)
     }
 
-    /// Who drives, as the server at `api` knows it.
+    /// The leader, according to the server at `api`.
     ///
     /// # Errors
-    /// When it is not answered, or that server has its store alone.
+    /// If the request fails or that server uses a local store.
     pub async fn driver_at(&self, api: SocketAddr) -> Result<DriverState> {
-        self.status_at(api).await?.driver.context("a server on etcd says who drives")
+        self.status_at(api).await?.driver.context("a server on etcd reports its leader")
     }
 }

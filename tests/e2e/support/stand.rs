@@ -1,4 +1,4 @@
-//! The whole stand: a temporary directory, the fleet's files, and the processes.
+//! The end-to-end testbed: a temporary directory, the fleet's files, and its processes.
 
 use crate::backend::Backend;
 use crate::fleet::{Addresses, vantages};
@@ -17,19 +17,19 @@ use tidegate_api::{Edges, Splits, Status};
 pub use tidegate_harness::ports::reserve as free;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
-/// Stands share the machine with each other, but not with who holds this for writing: see [`crate::parts::alone`].
+/// Testbeds hold this for reading. A test that needs the host to itself takes it for writing; see
+/// [`crate::parts::alone`].
 pub(crate) static MACHINE: RwLock<()> = RwLock::const_new(());
 
-/// Where servers, edges and metrics listen. Not 127.0.0.1: connections go out from there, each with a port of its own,
-/// which may be the very one that was free a moment ago.
+/// Listen address of servers, edges and metrics. 127.0.0.1 is avoided because outgoing connections use it, and one
+/// could take a port that was just found free.
 pub const HOME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 70, 1));
-/// Patience for what takes a second or two on a quiet machine.
+/// Timeout for operations that take a second or two on an idle host.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// One of several servers.
+/// An additional server.
 #[derive(Debug)]
 pub struct Other {
-    /// The server.
     pub process: Process,
     /// The operator API.
     pub api: SocketAddr,
@@ -37,7 +37,7 @@ pub struct Other {
     pub xds: SocketAddr,
 }
 
-/// Everything on loopback, ended when dropped.
+/// A fleet on loopback. Dropping it stops all its processes.
 #[derive(Debug)]
 pub struct Stand {
     /// Addresses of the fleet.
@@ -52,22 +52,22 @@ pub struct Stand {
     pub two: Vec<Backend>,
     /// Backends of `three/c`; none in the small fleet.
     pub three: Vec<Backend>,
-    /// Where each prober shows its metrics.
+    /// Metrics address of each prober.
     pub prober_metrics: Vec<SocketAddr>,
     references: Vec<Backend>,
     /// The operator API.
     pub api: SocketAddr,
     /// gRPC.
     pub xds: SocketAddr,
-    /// The server's own gossip.
+    /// The server's gossip address.
     pub gossip: SocketAddr,
-    /// Further servers on the same store; whoever is started after them knows them all.
+    /// Additional servers on the same store. Components started after them are given all servers.
     pub others: Vec<Other>,
-    /// What the server is told besides when it is started again.
+    /// Extra server flags, applied at the next restart.
     pub server_flags: Vec<String>,
-    /// Whose programs are started from now on; none: this build's.
+    /// Directory of the programs to start from now on. `None` means this build's.
     pub programs: Option<PathBuf>,
-    /// The only servers that edges started from now on are told of; none: all.
+    /// Servers given to edges started from now on. Empty means all.
     pub edges_at: Vec<SocketAddr>,
     store: PathBuf,
     dir: TempDir,
@@ -88,15 +88,15 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
 }
 
 impl Stand {
-    /// Starts backends, references, the server and all probers; returns when a plan is committed and all vote.
+    /// Starts the backends, references, server and probers, and waits until a plan is committed and all probers vote.
     ///
     /// # Errors
-    /// When a part does not come up in time: names it and its log.
+    /// If a component does not start in time. The error includes its log.
     pub async fn start() -> Result<Self> {
         Self::with((false, false), None, None).await
     }
 
-    /// The same with mutual TLS between all parts.
+    /// Like [`Self::start`], with mutual TLS between all components.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -104,7 +104,7 @@ impl Stand {
         Self::with((false, true), None, None).await
     }
 
-    /// The same with its store in `store`.
+    /// Like [`Self::by_tls`], with the store at `store`.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -112,7 +112,7 @@ impl Stand {
         Self::with((false, true), Some(store.to_owned()), None).await
     }
 
-    /// The same with a third cloud and two vantages everywhere.
+    /// Starts the wide fleet, with a third provider and two vantages per location.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -128,7 +128,7 @@ impl Stand {
         Self::with((false, false), Some(store.to_owned()), None).await
     }
 
-    /// The same by the programs in another folder: those of another version.
+    /// Like [`Self::on_store`], using another version's programs from the directory `programs`.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -219,7 +219,7 @@ impl Stand {
     /// Waits until every vantage votes and everything is healthy.
     ///
     /// # Errors
-    /// When it does not come to that in time.
+    /// On timeout.
     pub async fn whole(&self) -> Result<()> {
         until("every vantage votes and everything is healthy", PATIENCE, || async {
             let status = self.status().await?;
@@ -265,10 +265,10 @@ impl Stand {
         Process::start(program, &args, &dir.join(format!("{name}.log")))
     }
 
-    /// Starts prober `i` as on a new machine: no state, no keyring, a join token.
+    /// Starts prober `i` as if on a new host: with a join token, but no state or keyring.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it cannot be started.
     pub fn new_prober(&self, i: usize, home: &str, token: &str) -> Result<Process> {
         let dir = self.dir.path().join(home);
         fs::create_dir_all(&dir)?;
@@ -284,7 +284,7 @@ impl Stand {
         Process::start(&program("health-prober")?, &args, &dir.join("log"))
     }
 
-    /// Starts prober `i`; with a list of its own instead of the server's where one is given.
+    /// Starts prober `i`. If `targets` is given, it uses that list instead of the server's.
     pub(crate) fn prober_process(&self, i: usize, targets: Option<&Path>, env: &[(String, String)]) -> Result<Process> {
         let dir = self.dir.path();
         let name = vantages(!self.three.is_empty())[i].0;
@@ -307,7 +307,7 @@ impl Stand {
         Process::start_with(&self.program("health-prober")?, &args, env, &dir.join(format!("{name}.log")))
     }
 
-    /// Whichever version's `name` is started now.
+    /// Path of the program `name` in the currently selected version.
     pub(crate) fn program(&self, name: &str) -> Result<PathBuf> {
         program_of(self.programs.as_deref(), name)
     }
@@ -333,10 +333,10 @@ impl Stand {
         Self::server_process(&program, at, "server-2", [api, xds, gossip], &[])
     }
 
-    /// Server `number` on the same store, which others may share.
+    /// Starts server `number` on the shared store.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it cannot be started.
     pub fn add_server(&mut self, number: usize) -> Result<()> {
         let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free(HOME)?);
         let name = format!("server-{number}");
@@ -359,7 +359,7 @@ impl Stand {
         Ok(())
     }
 
-    /// Where edges find a server: each of them, if nothing else was said.
+    /// xDS addresses given to new edges. All servers by default.
     #[must_use]
     pub fn all_xds(&self) -> Vec<SocketAddr> {
         if !self.edges_at.is_empty() {
@@ -377,16 +377,16 @@ impl Stand {
         Self::server_process(&program, [self.dir.path(), &store], "server-1", addresses, &[])
     }
 
-    /// Where the server keeps its store.
+    /// Location of the server's store.
     #[must_use]
     pub fn store(&self) -> &Path {
         &self.store
     }
 
-    /// Starts a real Envoy by our bootstrap; none where there is no Envoy on this machine.
+    /// Starts a real Envoy with our bootstrap. Returns `None` if Envoy is not installed.
     ///
     /// # Errors
-    /// When it is there and does not come up, or when it is missing though it is required.
+    /// If it fails to start, or is missing but required.
     pub async fn envoy(&self) -> Result<Option<(Process, SocketAddr)>> {
         let Some(envoy) = envoy() else {
             return crate::left_out(crate::NO_ENVOY).map(|()| None);
@@ -419,7 +419,7 @@ impl Stand {
         Ok(Some((process, admin)))
     }
 
-    /// A file of the stand.
+    /// A path in the testbed's directory.
     #[must_use]
     pub fn file(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
@@ -451,10 +451,10 @@ impl Stand {
         Ok(out)
     }
 
-    /// What `tidegate` prints, or its error.
+    /// Runs `tidegate` and returns its standard output.
     ///
     /// # Errors
-    /// When it ends with another code than 0.
+    /// If it exits with a non-zero code.
     pub fn tidegate(&self, args: &[&str]) -> Result<String> {
         let out = self.cli(args)?;
         let text = String::from_utf8_lossy(&out.stdout).into_owned();
@@ -462,18 +462,18 @@ impl Stand {
         Ok(text)
     }
 
-    /// GET of the API with the admin's token.
+    /// GETs an API path with the admin token.
     ///
     /// # Errors
-    /// When it is not answered with 200.
+    /// If the status is not 200.
     pub async fn get(&self, path: &str) -> Result<String> {
         self.get_at(self.api, path).await
     }
 
-    /// The same at the API of another server.
+    /// Like [`Self::get`], from the server at `api`.
     ///
     /// # Errors
-    /// When it is not answered with 200.
+    /// If the status is not 200.
     pub async fn get_at(&self, api: SocketAddr, path: &str) -> Result<String> {
         self.get_with(&self.api_client(Duration::from_secs(5))?, api, path).await
     }
@@ -500,7 +500,7 @@ impl Stand {
     /// `/v1/status`.
     ///
     /// # Errors
-    /// When it is not answered.
+    /// If the request fails.
     pub async fn status(&self) -> Result<Status> {
         Ok(serde_json::from_str(&self.get("/v1/status").await?)?)
     }
@@ -508,7 +508,7 @@ impl Stand {
     /// `/v1/splits`.
     ///
     /// # Errors
-    /// When it is not answered.
+    /// If the request fails.
     pub async fn splits(&self) -> Result<Splits> {
         Ok(serde_json::from_str(&self.get("/v1/splits").await?)?)
     }
@@ -516,7 +516,7 @@ impl Stand {
     /// `/v1/edges`.
     ///
     /// # Errors
-    /// When it is not answered.
+    /// If the request fails.
     pub async fn edges(&self) -> Result<Edges> {
         Ok(serde_json::from_str(&self.get("/v1/edges").await?)?)
     }
@@ -531,10 +531,10 @@ impl Stand {
         Ok(split.weights.iter().find(|w| w.region == region).map_or(0, |w| w.share_bps))
     }
 
-    /// One request through the edge; status and body.
+    /// Sends one request through the edge and returns its status and body.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// If there is no response.
     pub async fn request(&self, class: &str) -> Result<(u16, String)> {
         let request = client()?
             .get(format!("http://{}/x", self.at.listener))
@@ -545,10 +545,10 @@ impl Stand {
     }
 }
 
-/// An HTTP client without pool, so that every request is a new connection.
+/// An HTTP client without a pool, so that every request opens a new connection.
 ///
 /// # Errors
-/// When it cannot be made.
+/// If it cannot be built.
 pub fn client() -> Result<reqwest::Client> {
     Ok(client_builder().build()?)
 }

@@ -1,4 +1,4 @@
-//! The command line. Owns flags and exit codes; each verb does its work in its own file.
+//! Command-line flags and exit codes. Each subcommand is implemented in its own module.
 
 use crate::bench::BenchOptions;
 use crate::cast::{Links, Options};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 #[derive(Debug, Parser)]
-#[command(name = "tidegate-stage", version, about = "Plays outages on real processes, and measures what they cost")]
+#[command(name = "tidegate-stage", version, about = "Runs outage scenarios on real processes and measures their impact")]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
@@ -20,49 +20,51 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Plays scenarios. The default is `payroll-kubernetes`: a region dies, prices jump, and pods and traffic move.
+    /// Run scenarios. The default is `payroll-kubernetes`: a region fails, prices jump, and pods and traffic move.
     Demo(Demo),
-    /// Recomputes the summary of a run from its raw files alone.
+    /// Recompute a run's summary from its raw files.
     VerifyRun {
-        /// Directory that `demo --runs` wrote.
+        /// Directory written by `demo --runs`.
         dir: PathBuf,
-        /// Write the JSON here as well.
+        /// Also write the summary to this file as JSON.
         #[arg(long)]
         json: Option<PathBuf>,
     },
-    /// Measures.
+    /// Run a benchmark.
     Bench {
         /// `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`.
         name: String,
-        /// Runs of each story, or kills at each loss; 20 for `failover`, 3 for `stories`, 12 for `detection`. For `outlive` how
-        /// often a cloud dies, in one of four ways each time: 20. For `promotion` the kills of a machine, 20; other faults and
-        /// Patroni get a share of that. For `kubernetes` the samples of each timed row, 3.
+        /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills
+        /// per loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`:
+        /// instance kills (20); other faults and Patroni get a fraction of that. `kubernetes`: samples per timed row
+        /// (3).
         #[arg(long)]
         runs: Option<u32>,
-        /// Keep the raw files of every run here, a directory each, for `verify-run`.
+        /// Keep each run's raw files in a subdirectory of this one, for `verify-run`.
         #[arg(long)]
         runs_dir: Option<PathBuf>,
         #[arg(long)]
         json: Option<PathBuf>,
-        /// Draw pictures into this folder.
+        /// Write plots to this directory.
         #[arg(long)]
         plots: Option<PathBuf>,
-        /// Targets, `benches/targets.toml`.
+        /// File of benchmark targets.
         #[arg(long, default_value = "benches/targets.toml")]
         targets: PathBuf,
-        /// Of `outlive` only this part: `server-in-dead-cloud`, `driver-killed`, `rolling-upgrade` or `move-of-1000`; may be
-        /// repeated. Of `promotion`: `machine-killed`, `black-holed`, `gray`, `postgres-killed`, `switchover`, `pauses`,
-        /// `store-dead`, `asynchronous` or `gate`. Of `kubernetes`: the id of a row.
+        /// Run only this part; may be repeated. For `outlive`: `server-in-dead-cloud`, `driver-killed`,
+        /// `rolling-upgrade` or `move-of-1000`. For `promotion`: `machine-killed`, `black-holed`, `gray`,
+        /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`: a row
+        /// id.
         #[arg(long, visible_alias = "only", value_name = "PART")]
         part: Vec<String>,
-        /// How clouds die in `outlive`; else in four ways in turn.
+        /// Provider failure mode in `outlive`. By default, rotates through all four.
         #[arg(long, value_name = "WAY", value_parser = way)]
         way: Option<Fault>,
-        /// Divides every size in `kubernetes` by this number, for a quick try. Such a run is not held against the targets.
+        /// Divide every size in `kubernetes` by this number for a quick run. Targets are not checked in such a run.
         #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]
         scale_down: u32,
     },
-    /// The static Envoy alone under the four outages: proves the stage, and gives the number to beat.
+    /// Run only the static Envoy through the four outages, to validate the harness and measure the baseline.
     Rehearse {
         #[arg(long)]
         runs: PathBuf,
@@ -85,23 +87,23 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct Demo {
-    /// Every scenario.
+    /// Run every scenario.
     #[arg(long)]
     all: bool,
     /// Four short scenarios without Kubernetes: an outage, the recovery, a drain, and a forbidden region that is cheapest.
     /// Implied by `--anchor`, `--links`, `--rate` and `--way` when no scenario is named.
     #[arg(long, conflicts_with_all = ["all", "story"])]
     short: bool,
-    /// Only this story; may be repeated.
+    /// Run only this scenario; may be repeated.
     #[arg(long)]
     story: Vec<String>,
-    /// How the cloud dies in `server-in-dead-cloud`; black-holed where packets can be dropped.
+    /// Provider failure mode in `server-in-dead-cloud`. Defaults to black-holed if packets can be dropped.
     #[arg(long, value_name = "WAY", value_parser = way)]
     way: Option<Fault>,
-    /// Stay up afterwards and print commands to try.
+    /// Keep running afterwards and print commands to try.
     #[arg(long)]
     stay: bool,
-    /// No timeline, only results.
+    /// Print only the results, without the timeline.
     #[arg(long)]
     headless: bool,
     /// Write the measurements here.
@@ -110,56 +112,56 @@ struct Demo {
     /// Keep the raw files here.
     #[arg(long)]
     runs: Option<PathBuf>,
-    /// Loopback addresses even where namespaces would do.
+    /// Use loopback addresses even if network namespaces are available.
     #[arg(long)]
     loopback: bool,
-    /// Links as late as this CSV of round trips says, each region a site of its own. Needs root.
+    /// Delay links by the round-trip times in this CSV, with one site per region. Needs root.
     #[arg(long, value_name = "FILE", conflicts_with = "loopback")]
     links: Option<PathBuf>,
-    /// Region of the fleet that has another name in the CSV: REGION=ROW; may be repeated.
+    /// Map a region of the fleet to its name in the CSV; may be repeated.
     #[arg(long, value_name = "REGION=ROW", requires = "links", value_parser = link_name)]
     link_name: Vec<(String, String)>,
-    /// UDP packets that are lost on every link, in per cent.
+    /// UDP packet loss on every link, in percent.
     #[arg(long, value_name = "PERCENT", requires = "links", default_value = "0", value_parser = per_cent)]
     loss: u32,
-    /// A static Envoy beside, under the same load and faults.
+    /// Also run a statically configured Envoy as a baseline, under the same load and faults.
     #[arg(long)]
     anchor: bool,
-    /// Without our own edges: the real Envoy alone is steered.
+    /// Run without Tidegate's edge proxies, so that only Envoy is steered.
     #[arg(long)]
     no_edge: bool,
-    /// Synthetic subscribers; they write down every response that they get.
+    /// Number of synthetic xDS subscribers. Each records every response it receives.
     #[arg(long, default_value_t = 2)]
     subscribers: usize,
-    /// Requests per second and proxy: 200, and 60 where several servers and their store share the machine.
+    /// Requests per second per proxy. Defaults to 200, or 60 when several servers and their store share the host.
     #[arg(long)]
     rate: Option<u64>,
 }
 
 fn link_name(text: &str) -> Result<(String, String), String> {
-    let (region, row) = text.split_once('=').ok_or("say REGION=ROW, like aws/us-east-1=US-EAST")?;
+    let (region, row) = text.split_once('=').ok_or("expected REGION=ROW, for example aws/us-east-1=US-EAST")?;
     Ok((region.to_owned(), row.to_owned()))
 }
 
-/// One of the ways in which a cloud dies, by its name.
+/// Parses a provider failure mode by name.
 fn way(text: &str) -> Result<Fault, String> {
     let known = WAYS.map(Fault::word);
-    WAYS.into_iter().find(|w| w.word() == text).ok_or_else(|| format!("there are {}", known.join(", ")))
+    WAYS.into_iter().find(|w| w.word() == text).ok_or_else(|| format!("expected one of {}", known.join(", ")))
 }
 
-/// Basis points of a number in per cent.
+/// Parses a percentage into basis points.
 fn per_cent(text: &str) -> Result<u32, String> {
     let share = text.parse().ok().filter(|share: &f64| (0.0..=100.0).contains(share));
-    share.map(|share| (share * 100.0).round() as u32).ok_or_else(|| format!("`{text}` is not 0 to 100 per cent"))
+    share.map(|share| (share * 100.0).round() as u32).ok_or_else(|| format!("`{text}` is not a percentage from 0 to 100"))
 }
 
-/// Runs the program. 0: all held; 1: an invariant broke or something failed; 2: usage.
+/// Runs the program. Exits with 0 on success, 1 on an invariant violation or other failure, and 2 on a usage error.
 pub fn main() -> ExitCode {
     crate::install_crypto();
     let cli = Cli::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let Ok(runtime) = runtime else {
-        eprintln!("no runtime: the machine gives no threads");
+        eprintln!("cannot start the async runtime: no threads available");
         return ExitCode::FAILURE;
     };
     let done = runtime.block_on(async {
@@ -168,10 +170,11 @@ pub fn main() -> ExitCode {
             Verb::Backend { .. } | Verb::Load { .. } | Verb::Subscribers { .. } | Verb::Reference { .. }
         );
         tokio::select! {
-            // The parts are ended by the stage, in its own order: a Ctrl-C reaches the whole group at once.
+            // Ctrl-C reaches the whole process group at once. Helper processes ignore it so that the harness can stop
+            // them in order.
             stop = interrupted(), if !parts => match crate::demo::STAYS.get() {
                 Some(held) => Ok(*held),
-                None => Err(anyhow::anyhow!("interrupted ({stop}); everything is taken down")),
+                None => Err(anyhow::anyhow!("interrupted ({stop}); shutting everything down")),
             },
             done = run(cli.verb) => done,
         }
@@ -237,7 +240,7 @@ fn demo_options(mut demo: Demo) -> DemoOptions {
             runs,
             loopback: demo.loopback,
             control: true,
-            // Each story says for itself what it is played with, and that says how many requests there are.
+            // Each scenario chooses its own control plane, which determines the request rate.
             servers: ControlPlane::Alone,
             together: false,
             anchor: demo.anchor,

@@ -1,8 +1,8 @@
-//! A region's backends: one process, one address per endpoint, real limits.
+//! A region's backends: one process with one address per endpoint and real capacity limits.
 //!
-//! Owns what a backend does with a request: work for a fixed time on one of a few workers, queue above that, 503 above
-//! the queue, refuse and record what may not be here. Refuses to know of faults but those that a deployment can have by
-//! itself: answering errors, to all or to data alone, being gray, and a health path that moved.
+//! Each request occupies one of a few workers for a fixed time. Excess requests queue, and get a 503 once the queue is
+//! full. Requests that violate residency are rejected and recorded. Only application-level faults are injected here:
+//! errors on all requests or on data requests only, gray failure, and a changed health path.
 
 use crate::clock::now_ns;
 use crate::kubernetes::ServiceRef;
@@ -28,54 +28,54 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-/// Header that names the class.
+/// Request header with the residency class.
 pub(crate) const CLASS_HEADER: &str = "x-residency-class";
-/// Header that carries the unique id of a request.
+/// Request header with the unique request id.
 pub(crate) const ID_HEADER: &str = "x-stage-id";
-/// Header that names the proxy through which a request was sent; each proxy of `anchor` kind has its own workers.
+/// Request header naming the proxy that forwarded the request. Baseline (`anchor`) proxies have their own workers.
 pub(crate) const PROXY_HEADER: &str = "x-stage-proxy";
-/// Header in the answer that names the endpoint.
+/// Response header naming the endpoint.
 pub(crate) const ENDPOINT_HEADER: &str = "x-stage-endpoint";
-/// The slow answer's time.
+/// Extra latency of `/slow`.
 const SLOW: Duration = Duration::from_millis(120);
-/// What a gray place fails: so many of a hundred data requests, at random, so that now and then three follow each other and an
-/// endpoint is ejected.
+/// Percentage of data requests that fail during a gray failure. They are chosen at random, so occasionally three fail
+/// in a row and the endpoint is ejected.
 const GRAY_FAILS: u64 = 12;
-/// One data request in so many is slow at a gray place. A safe one is given up after the 250 ms of a try and is answered
-/// elsewhere; of what is answered there, mostly by POST, more than a hundredth is slow, so that its p99 is this time.
+/// One in this many data requests is slow during a gray failure. Safe requests hit the 250 ms per-try timeout and are
+/// retried elsewhere. Of those that complete here, mostly POSTs, over 1% are slow, so the p99 equals the slow latency.
 const GRAY_SLOW_EVERY: u64 = 12;
-/// And takes so long: some 20 × the p99 of a well place.
+/// Latency of those slow requests: about 20 × the p99 of a healthy region.
 const GRAY_SLOW: Duration = Duration::from_millis(420);
-/// The longest a request waits for a worker before it is answered 503.
+/// Maximum wait for a worker before responding with 503.
 const QUEUE_WAIT: Duration = Duration::from_millis(500);
-/// Proxies with this prefix live in a world of their own: they share no worker with the others.
+/// Name prefix of baseline proxies, which share no workers with the other proxies.
 pub(crate) const ANCHOR: &str = "anchor";
 
-/// What a backend process is told, as a JSON file.
+/// Configuration of a backend process, passed as a JSON file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BackendSpec {
-    /// `aws/us-east-1`.
+    /// For example `aws/us-east-1`.
     pub region: String,
-    /// `US`.
+    /// For example `US`.
     pub jurisdiction: String,
     /// Name and address of each endpoint.
     pub endpoints: BTreeMap<String, SocketAddr>,
-    /// Per class the permitted jurisdictions; an empty set permits anywhere.
+    /// Permitted jurisdictions per class. An empty set permits all.
     pub classes: BTreeMap<String, BTreeSet<String>>,
-    /// How many requests are worked on at once.
+    /// Number of requests processed concurrently.
     pub workers: usize,
-    /// How long each takes.
+    /// Processing time per request.
     pub service_ms: u64,
-    /// Where raw lines go.
+    /// Raw output file.
     pub raw: PathBuf,
-    /// Where orders come from.
+    /// Control socket.
     pub control: PathBuf,
     /// Makes this a cluster's fake gateway: it answers 503 while the Service has no ready pod.
     pub gateway_of: Option<ServiceRef>,
 }
 
 impl BackendSpec {
-    /// Whether `class` may be here. A request without a known class may be where every class may be.
+    /// Whether `class` may be served here. A request of unknown class is permitted only where every class is.
     pub(crate) fn permits(&self, class: &str) -> bool {
         let holds = |set: &BTreeSet<String>| set.is_empty() || set.contains(&self.jurisdiction);
         self.classes.get(class).map_or_else(|| self.classes.values().all(holds), holds)
@@ -91,11 +91,11 @@ struct Shared {
     spec: BackendSpec,
     lines: Lines,
     erring: AtomicBool,
-    /// Data alone is answered 503; the health path is well.
+    /// Data requests get a 503 while the health path stays healthy.
     shallow: AtomicBool,
     gray: AtomicBool,
     no_ready_pod: AtomicBool,
-    /// Data requests since it became gray.
+    /// Data requests received since the gray failure began.
     grayed: AtomicU64,
     health: Mutex<String>,
     ours: World,
@@ -235,7 +235,7 @@ async fn answer(request: Request<Incoming>, endpoint: &str, shared: &Shared) -> 
             forbidden,
         }));
     };
-    // Where a class may not be is a matter of the head: what of the body comes makes no difference.
+    // Residency is checked on the headers, regardless of how much of the body arrives.
     let permitted = shared.spec.permits(&class);
     if !permitted {
         record(StatusCode::MISDIRECTED_REQUEST, true);
@@ -254,7 +254,7 @@ async fn answer(request: Request<Incoming>, endpoint: &str, shared: &Shared) -> 
         return finish(StatusCode::SERVICE_UNAVAILABLE, "erring\n");
     }
     if let Some((status, wait)) = gray(shared, path != "/stream") {
-        // Written down before: a proxy that gives the request up ends this.
+        // Record first: this future is dropped if the proxy abandons the request.
         record(status, false);
         tokio::time::sleep(wait).await;
         return plain(status, endpoint, "gray\n");
@@ -272,7 +272,8 @@ async fn answer(request: Request<Incoming>, endpoint: &str, shared: &Shared) -> 
     finish(StatusCode::OK, "ok\n")
 }
 
-/// What a gray place answers, and after how long, where that is not what a well one does; `bounded`: may take its time.
+/// Status and delay injected by a gray failure, or `None` if the request is unaffected. Only `bounded` requests are
+/// delayed.
 fn gray(shared: &Shared, bounded: bool) -> Option<(StatusCode, Duration)> {
     if !shared.gray.load(Ordering::Relaxed) {
         return None;
@@ -283,7 +284,7 @@ fn gray(shared: &Shared, bounded: bool) -> Option<(StatusCode, Duration)> {
     (status != StatusCode::OK || !wait.is_zero()).then_some((status, wait))
 }
 
-/// Whether a gray place fails its `n`-th data request: [`GRAY_FAILS`] of each hundred.
+/// Whether the `n`-th data request fails during a gray failure. [`GRAY_FAILS`] in each hundred do.
 fn fails_when_gray(n: u64) -> bool {
     let mut of_hundred = StdRng::seed_from_u64(n / 100);
     sample(&mut of_hundred, 100, GRAY_FAILS as usize).iter().any(|failing| failing as u64 == n % 100)
@@ -293,7 +294,7 @@ fn is_slow_when_gray(n: u64) -> bool {
     n % GRAY_SLOW_EVERY == GRAY_SLOW_EVERY / 2
 }
 
-/// Takes a worker for the service time; false where none came free in time or too many wait already.
+/// Occupies a worker for the service time. Returns false if the queue is full or the wait times out.
 async fn work(shared: &Shared, proxy: &str) -> bool {
     let world = if proxy.starts_with(ANCHOR) { &shared.anchor } else { &shared.ours };
     let service = shared.spec.service_ms.max(1);
@@ -322,7 +323,7 @@ fn name(response: &mut Response<Body>, endpoint: &str) {
     }
 }
 
-/// A byte a second until the peer goes away.
+/// Streams one byte per second until the peer disconnects.
 fn stream(endpoint: &str) -> Response<Body> {
     let ticks = tokio::time::interval(Duration::from_secs(1));
     let bytes = futures::stream::unfold(ticks, |mut ticks| async move {
@@ -347,7 +348,7 @@ fn write_counts(shared: &Shared, last: &mut BTreeMap<String, (u64, u64)>) {
     for (endpoint, n) in &shared.connections {
         let seen = shared.health_seen.get(endpoint).map_or(0, |h| h.load(Ordering::Relaxed));
         let now = (n.load(Ordering::Relaxed), seen);
-        // Health requests alone come all the time; only a new connection is worth a line.
+        // Health checks arrive constantly, so write a line only for new connections.
         if last.get(endpoint).is_none_or(|l| l.0 != now.0) {
             last.insert(endpoint.clone(), now);
             let (connections, health) = now;
@@ -384,7 +385,7 @@ fn obey(shared: &Shared, order: &str) -> &'static str {
     "done\n"
 }
 
-/// Sends one order to a running backend and waits for its answer.
+/// Sends a command to a running backend and waits for the reply.
 pub(crate) async fn order(control: &Path, text: &str) -> anyhow::Result<()> {
     let give_up = Duration::from_secs(2);
     let talk = async {

@@ -1,7 +1,10 @@
-//! `bench failover`: the four outages, many times, with the anchor beside. `bench stories`: what people and a dead server
-//! do to requests. `bench outlive`: the cloud dies that holds the driving server. `bench detection`: how soon a killed
-//! member is seen. `bench promotion`: faults of a database, beside Patroni.
-//! Owns the rows and their targets; refuses to judge what `summary` did not count.
+//! Runs the benchmarks and checks their rows against targets, using only what `summary` counted.
+//!
+//! - `failover`: the four outages, repeated, alongside the baseline Envoy.
+//! - `stories`: the effect on requests of operator actions and of a server failure.
+//! - `outlive`: an outage of the provider that hosts the leader.
+//! - `detection`: time to detect a killed gossip member.
+//! - `promotion`: database faults, compared with Patroni.
 
 mod detection;
 mod kubernetes;
@@ -20,52 +23,52 @@ use crate::topology::ControlPlane;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Subscribers beside the proxies.
+/// Number of synthetic subscribers in addition to the proxies.
 const SUBSCRIBERS: usize = 200;
 
-/// Proxies that stand where the anchor stands and are asked for the same classes: like is held against like.
+/// Proxies that share the baseline's location and traffic classes, so that the comparison is fair.
 const BESIDE_THE_ANCHOR: [&str; 2] = ["envoy", "edge"];
-/// Stories of the second bench: a drain and a restore, configuration reloads, places that ail behind a well health path,
-/// two clouds at once, a dead server.
+/// Scenarios of `bench stories`: drain and restore, configuration reloads, degraded regions that pass health checks,
+/// two simultaneous provider outages, and a server failure.
 const STORIES: [&str; 6] =
     ["operator-drain", "forbidden-cheapest", "gray", "shallow-check", "two-providers", "control-plane-death"];
 
-/// What is asked of a bench.
+/// Options of a benchmark run.
 #[derive(Debug, Clone)]
 pub(crate) struct BenchOptions {
     /// `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`.
     pub name: String,
-    /// How often each story is played.
+    /// Runs per scenario.
     pub runs: u32,
-    /// Where the rows go.
+    /// Output file for the rows.
     pub json: Option<PathBuf>,
-    /// Targets.
+    /// File of targets.
     pub targets: PathBuf,
-    /// Pictures go here, where the bench draws some.
+    /// Output directory for plots, if the benchmark draws any.
     pub plots: Option<PathBuf>,
-    /// Raw files of all runs are kept here; else they are counted and removed.
+    /// Directory in which to keep every run's raw files. If unset, they are removed once summarised.
     pub keep: Option<PathBuf>,
-    /// Of `outlive`, `promotion` or `kubernetes` only these parts; none: all.
+    /// Parts of `outlive`, `promotion` or `kubernetes` to run. Empty means all.
     pub parts: Vec<String>,
-    /// How clouds die in `outlive`; else in four ways in turn.
+    /// Provider failure mode in `outlive`. If unset, rotates through all four.
     pub way: Option<Fault>,
     /// Divisor of every size in `kubernetes`.
     pub scale_down: u32,
 }
 
-/// Runs, prints, writes. True where every row with a target met it.
+/// Runs a benchmark and reports its rows. Returns true if every target was met.
 pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
-    anyhow::ensure!(options.way.is_none() || options.name == "outlive", "`--way` belongs to `bench outlive`");
+    anyhow::ensure!(options.way.is_none() || options.name == "outlive", "`--way` only applies to `bench outlive`");
     let kubernetes = options.name == "kubernetes";
-    anyhow::ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` belongs to `bench kubernetes`");
+    anyhow::ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` only applies to `bench kubernetes`");
     for part in &options.parts {
         let known: &[&str] = match options.name.as_str() {
             "outlive" => &outlive::PARTS,
             "promotion" => &promotion::PARTS,
             "kubernetes" => &kubernetes::ROWS,
-            _ => anyhow::bail!("`--part` belongs to `bench outlive`, `bench promotion` and `bench kubernetes`"),
+            _ => anyhow::bail!("`--part` only applies to `bench outlive`, `bench promotion` and `bench kubernetes`"),
         };
-        anyhow::ensure!(known.contains(&part.as_str()), "no part `{part}`; there are: {}", known.join(", "));
+        anyhow::ensure!(known.contains(&part.as_str()), "unknown part `{part}`; expected one of: {}", known.join(", "));
     }
     if options.name == "detection" {
         return detection::bench(&options).await;
@@ -86,11 +89,11 @@ pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
         "kubernetes" => kubernetes::measured(&mut stage, &options).await?,
         other => {
             anyhow::bail!(
-                "no bench is called `{other}`; there are `failover`, `stories`, `outlive`, `promotion`, `detection` and `kubernetes`"
+                "unknown benchmark `{other}`; expected `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`"
             )
         }
     };
-    let machine = stage.machine.clone().ok_or_else(|| anyhow::anyhow!("no run was asked for"))?;
+    let machine = stage.machine.clone().ok_or_else(|| anyhow::anyhow!("no runs were requested"))?;
     let bench = BenchJson { bench: options.name.clone(), machine, rows: judge(measured, &targets) };
     stage.timeline.always(&table(&bench));
     if let Some(path) = &options.json {
@@ -99,7 +102,7 @@ pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
     Ok(bench.rows.iter().all(|r| r.met != Some(false)) && stage.held)
 }
 
-/// What a cast is in a bench, if nothing else is said.
+/// Default deployment options for benchmarks.
 fn usual() -> Options {
     Options {
         runs: PathBuf::new(),
@@ -116,7 +119,7 @@ fn usual() -> Options {
     }
 }
 
-/// Plays stories again and again, and gives what the files of each run say.
+/// Runs scenarios repeatedly and summarises each run's raw files.
 struct Stage {
     timeline: Timeline,
     /// Removed at the end, unless the files are to be kept.
@@ -125,7 +128,7 @@ struct Stage {
     keep: bool,
     runs: u32,
     machine: Option<Machine>,
-    /// No invariant broke.
+    /// No invariant was violated.
     held: bool,
 }
 
@@ -152,14 +155,14 @@ impl Stage {
         Ok(rows)
     }
 
-    /// One run: a cast, all stories on it, and their rows.
+    /// Starts a deployment, runs all scenarios on it once, and returns their rows.
     async fn play(&mut self, cast: &Options, stories: &[Story]) -> anyhow::Result<Vec<StoryRow>> {
         let dir = self.base.join(format!("run-{:02}", self.runs));
         self.runs += 1;
         let load = load_average();
         let cast = Options { runs: dir.clone(), ..cast.clone() };
         let mut cast = Cast::open(cast, fleet_dir::example()?, &self.timeline).await?;
-        anyhow::ensure!(cast.envoy.is_some(), "no Envoy: `cargo xtask setup` brings it, or name one in TIDEGATE_ENVOY");
+        anyhow::ensure!(cast.envoy.is_some(), "Envoy not found: run `cargo xtask setup` or set TIDEGATE_ENVOY");
         cast.write_facts(&stories.iter().map(|s| s.name).collect::<Vec<_>>())?;
         self.machine.get_or_insert_with(|| this_machine(load, cast.network.name()));
         let mut player = Player::new(cast, &self.timeline).await?;
@@ -168,16 +171,16 @@ impl Stage {
         }
         player.cast.close().await;
         let found = Run::read(&dir)?.summarise();
-        anyhow::ensure!(found.faults.is_empty(), "the run's files do not fit together: {}", found.faults.join("; "));
+        anyhow::ensure!(found.faults.is_empty(), "the run's files are inconsistent: {}", found.faults.join("; "));
         for row in &found.stories {
-            anyhow::ensure!(row.skipped.is_none(), "{} cannot be played here: nothing is measured", row.name);
+            anyhow::ensure!(row.skipped.is_none(), "{} cannot run on this host, so nothing was measured", row.name);
             for broken in &row.broken {
                 self.held = false;
                 self.timeline.say(Icon::Broken, &format!("{}: {broken}", row.name));
             }
         }
         if !self.keep {
-            // Twenty runs of lines are gigabytes; what is counted is kept.
+            // Twenty runs produce gigabytes of raw files, so keep only the summaries.
             let _ = std::fs::remove_dir_all(&dir);
         }
         Ok(found.stories)
@@ -190,7 +193,7 @@ impl Drop for Stage {
     }
 }
 
-/// Rows without targets, out of many stories' rows.
+/// Aggregates scenario results into benchmark rows, without targets.
 fn measure(rows: &[StoryRow]) -> Vec<BenchRow> {
     let mut out = Vec::new();
     let mut names: Vec<&str> = Vec::new();
@@ -228,7 +231,7 @@ fn measure(rows: &[StoryRow]) -> Vec<BenchRow> {
     out
 }
 
-/// Rows of the second bench.
+/// Rows of `bench stories`.
 fn measure_stories(rows: &[StoryRow]) -> Vec<BenchRow> {
     let of = |name: &str| rows.iter().filter(|r| r.name == name).map(|r| r.measures.clone()).collect::<Vec<_>>();
     let most = |id: &str, unit: &str, samples: Vec<f64>| row(id.to_owned(), samples, unit, None);
@@ -266,7 +269,7 @@ fn measure_stories(rows: &[StoryRow]) -> Vec<BenchRow> {
     out
 }
 
-/// Rows of a place that ails behind a well health path; a run that has no value counts as endless.
+/// Rows for a degraded region that passes health checks. A missing value counts as infinite.
 fn measure_ailing(name: &str, of: &[Measures]) -> Vec<BenchRow> {
     let most = |what: &str, unit: &str, get: &dyn Fn(&Ailing) -> Option<f64>| {
         let value = |m: &Measures| m.ailing.as_ref().and_then(get).unwrap_or(f64::from(u32::MAX));
@@ -283,13 +286,14 @@ fn measure_ailing(name: &str, of: &[Measures]) -> Vec<BenchRow> {
     ]
 }
 
-/// The largest of all runs; a run that has none counts as endless.
+/// Maximum over all runs. A missing value counts as infinite.
 fn worst(name: &str, what: &str, of: &[&StoryRow], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
     let samples = of.iter().map(|r| get(&r.measures).map_or(f64::from(u32::MAX), |v| v as f64)).collect();
     row(format!("{name}.{what}.max"), samples, "ms", None)
 }
 
-/// Ours beside the anchor and the anchor's, each in per cent of what each was sent and may answer, all runs together.
+/// Compares the comparable Tidegate proxies with the baseline over all runs, each as a percentage of the requests it
+/// received and was permitted to serve.
 fn against(name: &str, what: &str, of: &[&StoryRow], get: impl Fn(&ProxyCount) -> (u64, u64)) -> BenchRow {
     let counts = |m: &Measures, who: &[&str]| {
         let found: Vec<(u64, u64)> = who.iter().filter_map(|p| m.by_proxy.get(*p)).map(&get).collect();
@@ -328,11 +332,11 @@ fn per_cent(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 }
 }
 
-/// A target is a number that the value may not pass, or, under `ID.times_peer` and `ID.plus`, a factor of the peer's
-/// value and an allowance on top of it.
+/// Checks rows against their targets. A target is an upper bound, or a multiple of the peer's value (`ID.times_peer`)
+/// plus an allowance (`ID.plus`).
 fn judge(mut rows: Vec<BenchRow>, targets: &BTreeMap<String, f64>) -> Vec<BenchRow> {
     for r in &mut rows {
-        // `*.fault_to_verdict_ms.max` stands for every story.
+        // `*.fault_to_verdict_ms.max` applies to every scenario.
         let general = r.id.split_once('.').map(|(_, rest)| format!("*.{rest}")).unwrap_or_default();
         let find = |suffix: &str| {
             targets.get(&format!("{}{suffix}", r.id)).or_else(|| targets.get(&format!("{general}{suffix}"))).copied()
@@ -343,7 +347,7 @@ fn judge(mut rows: Vec<BenchRow>, targets: &BTreeMap<String, f64>) -> Vec<BenchR
             (Some(_), None) => None,
             (None, _) => find(""),
         };
-        // A target that has nothing to be held against is not met.
+        // A relative target without a peer value counts as missed.
         r.met = match (factor, r.target) {
             (_, Some(target)) => Some(r.value <= target && r.samples > 0),
             (Some(_), None) => Some(false),
@@ -353,7 +357,7 @@ fn judge(mut rows: Vec<BenchRow>, targets: &BTreeMap<String, f64>) -> Vec<BenchR
     rows
 }
 
-/// One table of a TOML file of plain numbers: `[section]` and `"key" = 1.5`.
+/// Reads one table from a TOML file of plain numbers: `[section]` and `"key" = 1.5`.
 fn read_targets(path: &Path, section: &str) -> anyhow::Result<BTreeMap<String, f64>> {
     let text = std::fs::read_to_string(path).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))?;
     let mut out = BTreeMap::new();
@@ -377,18 +381,17 @@ fn load_average() -> f64 {
     text.split_whitespace().next().and_then(|w| w.parse().ok()).unwrap_or(0.0)
 }
 
-/// Time that the host of a virtual machine gave to others (`steal` of proc(5), `/proc/stat`): figures taken meanwhile are worse than
-/// the program is.
+/// CPU steal time (`steal` in `/proc/stat`, see proc(5)). Measurements taken while it is high understate performance.
 struct Stolen([f64; 2]);
 impl Stolen {
     fn since_now() -> Self {
         Self(Self::read())
     }
-    /// Ticks stolen, and all.
+    /// Returns stolen and total ticks.
     fn read() -> [f64; 2] {
         let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
         let all: Vec<f64> = text.lines().next().unwrap_or("").split_whitespace().skip(1).flat_map(str::parse).collect();
-        // Guests' time, the last two, is in the first two already.
+        // The last two fields, guest time, are already included in the first two.
         [all.get(7).copied().unwrap_or(0.0), all.iter().take(8).sum()]
     }
     fn per_cent(&self) -> f64 {

@@ -1,5 +1,5 @@
-//! Everything that runs: backends, references, probers, server, proxies, subscribers, load. Owns starting, killing and
-//! bringing back by place ("what dies, dies with everything placed there"); refuses to measure and to tell stories.
+//! A running test deployment: backends, reference hosts, probers, servers, proxies, subscribers and load. Processes are
+//! started, killed and restarted by location, so an outage takes down everything located there.
 
 mod clusters;
 mod control;
@@ -29,59 +29,59 @@ use std::time::Duration;
 use tidegate_domain::{Fleet, Reach};
 use tokio::io::AsyncWriteExt;
 
-/// Loss and jitter are the same for the same packets.
+/// Fixed seed, so that the same packets get the same loss and jitter.
 const SEED: u64 = 1;
-/// How long a request is worked on.
+/// Processing time per request.
 const SERVICE_MS: u64 = 10;
 
-/// What is to stand on the stage.
+/// Components and settings of a deployment.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
-    /// Raw files go here.
+    /// Directory for raw files.
     pub runs: PathBuf,
-    /// Loopback even where namespaces would do.
+    /// Use loopback addresses even if namespaces are available.
     pub loopback: bool,
-    /// Servers, probers and steered proxies; without them the anchor stands alone.
+    /// Run servers, probers and steered proxies. Without them only the baseline Envoy runs.
     pub control: bool,
-    /// Where the servers stand.
+    /// Placement of the servers.
     pub servers: ControlPlane,
-    /// The anchor.
+    /// Run the baseline Envoy.
     pub anchor: bool,
-    /// Our own edges beside the real Envoy.
+    /// Run Tidegate's edges in addition to Envoy.
     pub edges: bool,
-    /// Synthetic subscribers.
+    /// Number of synthetic subscribers.
     pub subscribers: usize,
-    /// All of them begin at the first server.
+    /// All subscribers connect to the first server initially.
     pub together: bool,
-    /// Requests per second and proxy.
+    /// Requests per second per proxy.
     pub rate: u64,
-    /// Links as late and lossy as this says, each region a site.
+    /// Emulated latency and loss, with one site per region.
     pub links: Option<Links>,
-    /// Short settle time and residency, so that a bench returns to normal soon; an outage is bound by neither.
+    /// Shorten the settle and dwell times so that a benchmark recovers quickly. Neither affects failover.
     pub hasty: bool,
 }
 
-/// Late and lossy links.
+/// Emulated link latency and loss.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Links {
-    /// CSV of round trips.
+    /// CSV of round-trip times.
     pub matrix: PathBuf,
-    /// Region of the fleet to row of the matrix, where they are called differently.
+    /// Maps fleet regions to matrix rows where the names differ.
     pub names: BTreeMap<String, String>,
-    /// UDP packets that are lost, of 10,000.
+    /// UDP packet loss, in basis points.
     pub loss_bps: u32,
 }
 
-/// Up to so much of a link's delay on top, in per cent.
+/// Maximum jitter, as a percentage of a link's delay.
 const JITTER_PER_CENT: u32 = 5;
 
 impl Links {
-    /// One way between all pairs of `sites`, in their order.
+    /// One-way delays between all pairs of `sites`, indexed in their order.
     fn delays(&self, sites: &[Site], topology: &Topology, fleet: &Fleet) -> anyhow::Result<Delays> {
         let matrix = Matrix::read(&self.matrix)?;
         let row = |site: &str| {
             let region = topology.row_of(site, fleet);
-            let region = region.ok_or_else(|| anyhow::anyhow!("no region of the fleet stands at `{site}`"))?;
+            let region = region.ok_or_else(|| anyhow::anyhow!("no region of the fleet is located at `{site}`"))?;
             Ok::<_, anyhow::Error>(self.names.get(&region).cloned().unwrap_or(region))
         };
         for name in self.names.keys() {
@@ -99,18 +99,18 @@ impl Links {
     }
 }
 
-/// The running cast.
+/// A running deployment.
 #[derive(Debug)]
 pub(crate) struct Cast {
     pub topology: Topology,
     pub network: Arc<Network>,
-    /// The fleet as the server holds it at the start, and the policy beside it.
+    /// The fleet configuration that the server starts with. `policy` holds its policy files.
     pub fleet: Fleet,
     pub policy: Vec<(String, String)>,
     pub paths: Paths,
     pub options: Options,
     pub server: Server,
-    /// Of several servers.
+    /// Present when there are several servers.
     pub etcd: Option<Etcd>,
     pub feed: Arc<Feed>,
     pub secrets: Secrets,
@@ -119,21 +119,21 @@ pub(crate) struct Cast {
     /// Cluster agents that start after the server.
     agents: Vec<Recipe>,
     tasks: tokio::task::JoinSet<()>,
-    /// By proxy; shared by the steady reader and the readings at a mark.
+    /// Attempt counts by proxy, shared by the periodic reader and the readings taken at marks.
     pub counts: BTreeMap<String, Counts>,
-    // Last: what it has on record is removed after all else is gone.
+    // Declared last, so that its resources are cleaned up after everything else is dropped.
     slot: Arc<Slot>,
 }
 
 impl Cast {
-    /// Lays out the network and starts everything in order; returns when all of it answers.
+    /// Sets up the network, starts everything in order and waits until it responds.
     pub(crate) async fn open(options: Options, shipped: Shipped, timeline: &Timeline) -> anyhow::Result<Self> {
         let mut cast = Self::prepare(options, shipped.clone(), timeline)?;
         cast.start_all(&shipped, timeline).await?;
         Ok(cast)
     }
 
-    /// Lays out the network and starts nothing yet.
+    /// Sets up the network without starting any process.
     pub(crate) fn prepare(options: Options, shipped: Shipped, timeline: &Timeline) -> anyhow::Result<Self> {
         let slot = Arc::new(Slot::take(&home())?);
         let work = home().join(format!("slot-{}.d", slot.number));
@@ -202,7 +202,7 @@ impl Cast {
         })
     }
 
-    /// Starts everything in order, and returns when all of it answers.
+    /// Starts everything in order and waits until it responds.
     pub(crate) async fn start_all(&mut self, shipped: &Shipped, timeline: &Timeline) -> anyhow::Result<()> {
         self.start_backends(shipped.machines)?;
         for (name, at) in self.topology.references.clone() {
@@ -254,7 +254,7 @@ impl Cast {
         let rps = region.capacity_milli_rps / 1000;
         BackendSpec {
             classes: self.topology.classes.iter().map(|c| (c.name.clone(), c.permitted.clone())).collect(),
-            // A sleep of 10 ms takes about 11: workers for the declared capacity, and no more.
+            // A 10 ms sleep takes about 11 ms. Provide just enough workers for the declared capacity.
             workers: usize::try_from((rps * (SERVICE_MS + 1)).div_ceil(1000)).unwrap_or(1).max(1),
             service_ms: SERVICE_MS,
             raw: self.options.runs.join(format!("backend-{}.jsonl", region.name.replace('/', "-"))),
@@ -299,7 +299,7 @@ impl Cast {
             }
         }
         if self.envoy.is_none() {
-            timeline.say(Icon::Note, "no Envoy found: neither the steered one nor the anchor stands");
+            timeline.say(Icon::Note, "Envoy not found: running without the steered and the baseline Envoy");
         }
         Ok(())
     }
@@ -316,7 +316,7 @@ impl Cast {
         })
     }
 
-    /// The proxies that stand here.
+    /// The proxies that run in this deployment.
     pub(crate) fn proxies(&self) -> Vec<Proxy> {
         let stands = |p: &&Proxy| match p.name.as_str() {
             ANCHOR => self.options.anchor && self.envoy.is_some(),
@@ -327,7 +327,7 @@ impl Cast {
         self.topology.proxies.iter().filter(stands).filter(has_demand).cloned().collect()
     }
 
-    /// The split that Tidegate serves before any fault; by capacity where nobody can be asked.
+    /// The split that Tidegate serves before any fault, or a split by capacity if there is no server.
     async fn anchor_shares(&self) -> envoy::Shares {
         let mut shares = envoy::shares_by_capacity(&self.topology);
         let group = self.topology.proxy(ANCHOR).map(|p| p.group.clone());
@@ -340,7 +340,7 @@ impl Cast {
         shares
     }
 
-    /// Writes down what this run is: before its first story.
+    /// Writes the run's metadata. Call before the first scenario.
     pub(crate) fn write_facts(&mut self, stories: &[&str]) -> anyhow::Result<()> {
         let facts = RunFacts {
             version: 2,
@@ -358,7 +358,7 @@ impl Cast {
         let streams = self.fleet.services[0].routes.iter().any(|route| route.prefix == "/stream");
         let targets = self.proxies().into_iter().map(|p| {
             let parts = self.topology.parts(&p);
-            // A class that may be anywhere, so that the stream never ends for a reason of law.
+            // Use the least restricted class, so that residency rules never end the stream.
             let widest = parts.iter().filter(|x| !x.refused).max_by_key(|x| {
                 self.topology.class(&x.class).map_or(0, |c| if c.permitted.is_empty() { 99 } else { c.permitted.len() })
             });
@@ -381,9 +381,10 @@ impl Cast {
         until("the first requests", Duration::from_secs(10), flows).await
     }
 
-    /// Reads each proxy's own count of tries five times a second.
+    /// Polls each proxy's upstream attempt counters five times a second.
     fn watch_tries(&mut self) -> anyhow::Result<()> {
-        // Tries at pod addresses cannot be attributed to a provider, and listing thousands of hosts would stall Envoy.
+        // Attempts to pod addresses cannot be attributed to a provider, and listing thousands of hosts would stall
+        // Envoy.
         if self.fleet.kubernetes.clusters.iter().any(|cluster| cluster.reach == Reach::Pods) {
             return Ok(());
         }
@@ -439,7 +440,7 @@ impl Cast {
         .await
     }
 
-    /// Edges and synthetic subscribers that should be connected.
+    /// Number of edges and synthetic subscribers that should be connected.
     pub(crate) fn subscribers(&self) -> u64 {
         let edges = self.proxies().iter().filter(|p| p.name != ANCHOR).count();
         (edges + self.options.subscribers) as u64
@@ -449,7 +450,7 @@ impl Cast {
         self.running.get(name).map(Running::last_words).unwrap_or_default()
     }
 
-    /// Names of what runs at `place`.
+    /// Names of the processes at `place`.
     pub(crate) fn at(&self, place: &str) -> Vec<String> {
         self.running.values().filter(|r| stands_at(&r.recipe.place, place)).map(|r| r.recipe.name.clone()).collect()
     }
@@ -458,11 +459,11 @@ impl Cast {
             running.signal(signal);
         }
     }
-    /// Everything, the load too, for a pause of the whole machine.
+    /// Signals every process, including the load generator, to simulate a pause of the whole host.
     pub(crate) fn signal_all(&self, signal: Signal) {
         self.running.values().for_each(|r| r.signal(signal));
     }
-    /// Sends SIGKILL to all of `names` before it waits for the first.
+    /// Sends SIGKILL to all of `names` before waiting for any of them.
     pub(crate) async fn kill(&mut self, names: &[String]) {
         for name in names {
             self.signal(name, Signal::SIGKILL);
@@ -473,7 +474,8 @@ impl Cast {
             }
         }
     }
-    /// Asks a program to end and starts its successor at once, as an upgrade does: the old one ends its streams beside it.
+    /// Sends SIGTERM and starts the replacement immediately, as in an upgrade. The old process drains its streams
+    /// meanwhile.
     pub(crate) fn succeed(&mut self, name: &str, grace: Duration) -> anyhow::Result<()> {
         let Some(mut old) = self.running.remove(name) else { return Ok(()) };
         let recipe = old.recipe.clone();
@@ -481,7 +483,7 @@ impl Cast {
         self.tasks.spawn(async move { old.end(grace).await });
         self.start(&recipe)
     }
-    /// Asks all of `names` to end, and waits for it.
+    /// Sends SIGTERM to all of `names` and waits for them to exit.
     pub(crate) async fn end(&mut self, names: &[String], grace: Duration) {
         for name in names {
             self.signal(name, Signal::SIGTERM);
@@ -492,7 +494,7 @@ impl Cast {
             }
         }
     }
-    /// Starts again what was killed, or has ended.
+    /// Restarts processes that were killed or have exited.
     pub(crate) fn again(&mut self, names: &[String]) -> anyhow::Result<()> {
         for name in names {
             if let Some(recipe) = self.running.get(name).map(|r| r.recipe.clone()) {
@@ -501,35 +503,35 @@ impl Cast {
         }
         Ok(())
     }
-    /// Sends an order to every backend of a provider, or of one region.
+    /// Sends a command to every backend of a provider or region.
     pub(crate) async fn order(&self, place: &str, text: &str) -> anyhow::Result<()> {
         for region in self.topology.regions.iter().filter(|r| r.provider == place || r.name == place) {
             backend::order(&self.control_of(&region.name), text).await?;
         }
         Ok(())
     }
-    /// Sets the pace of one proxy's load, or of `all`.
+    /// Sets the request rate of one proxy, or of `all`.
     pub(crate) async fn pace(&mut self, who: &str, rate: u64) -> anyhow::Result<()> {
         let stdin = self.running.get_mut("load").and_then(|r| r.stdin.as_mut());
-        let stdin = stdin.ok_or_else(|| anyhow::anyhow!("the load generator does not run"))?;
+        let stdin = stdin.ok_or_else(|| anyhow::anyhow!("the load generator is not running"))?;
         stdin.write_all(format!("rate {who} {rate}\n").as_bytes()).await?;
         Ok(stdin.flush().await?)
     }
-    /// What has ended though nobody killed it, with its last words.
+    /// Describes processes that exited unexpectedly, with their last log lines.
     pub(crate) fn strays(&mut self, killed: &[String]) -> Vec<String> {
         let mut out = Vec::new();
         for (name, running) in self.running.iter_mut().filter(|(n, _)| !killed.contains(n)) {
             if let Some(status) = running.ended() {
-                out.push(format!("{name} ended by itself ({status}): {}", running.last_words()));
+                out.push(format!("{name} exited unexpectedly ({status}): {}", running.last_words()));
             }
         }
         out
     }
-    /// Ends everything in a good order.
+    /// Stops all processes in order.
     pub(crate) async fn close(mut self) {
         self.tasks.abort_all();
         if let Some(load) = self.running.get_mut("load") {
-            // The end of its input is its order to finish and write the last lines.
+            // Closing stdin tells the load generator to flush its output and exit.
             load.stdin = None;
             load.gone(Duration::from_secs(7)).await;
         }
@@ -541,7 +543,7 @@ impl Cast {
             running.end(Duration::from_millis(1_500)).await;
         }
     }
-    /// Pid of a running part, for people.
+    /// Pid of a running process, for display.
     pub(crate) fn pid(&self, name: &str) -> Option<u32> {
         self.running.get(name).and_then(Running::pid)
     }
@@ -553,15 +555,15 @@ fn joined_in_words(options: &Options, sites: usize, loopback: Option<&str>) -> S
         (None, None) => format!("{sites} network namespaces, joined by a bridge"),
         (None, Some(links)) => {
             let (file, loss) = (links.matrix.display(), f64::from(links.loss_bps) / 100.0);
-            format!("{sites} network namespaces, links as late as {file} says, {loss} % of the UDP packets lost")
+            format!("{sites} network namespaces, link delays from {file}, {loss} % UDP packet loss")
         }
     }
 }
 
-/// Host counts of one proxy.
+/// Per-host counters of one proxy.
 pub(crate) type Counts = Arc<tokio::sync::Mutex<envoy::HostCounts>>;
 
-/// One reading, written down with the time when the answer was whole.
+/// Reads a proxy's counters once and records them with the time the response completed.
 pub(crate) async fn read_tries(
     http: &reqwest::Client,
     topology: &Topology,
@@ -569,7 +571,7 @@ pub(crate) async fn read_tries(
     counts: &Counts,
     lines: &Lines,
 ) {
-    // Held over the exchange, so that readings are taken over in the order in which they were made.
+    // Hold the lock across the request so that readings are applied in order.
     let mut counts = counts.lock().await;
     let envoy = !proxy.name.starts_with("edge");
     let path = if envoy { "clusters" } else { "metrics" };

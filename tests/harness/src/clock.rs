@@ -1,5 +1,5 @@
-//! The one clock of the stage: nanoseconds since boot, so that the raw lines of several processes of one machine
-//! compare. Refuses wall time: a step of it would move a fault against its requests.
+//! The harness clock: nanoseconds since boot, so that timestamps from different processes on one host are comparable.
+//! Wall time is avoided because a clock step would shift a fault relative to its requests.
 
 use nix::time::{ClockId, clock_gettime};
 
@@ -11,7 +11,7 @@ pub fn now_ns() -> u64 {
     seconds * 1_000_000_000 + u64::try_from(t.tv_nsec()).unwrap_or(0)
 }
 
-/// The same clock without the time that the machine slept: what servers stamp on events (CLOCK_MONOTONIC).
+/// Nanoseconds since boot, excluding suspend (CLOCK_MONOTONIC). Servers timestamp events with this clock.
 pub(crate) fn monotonic_ns() -> u64 {
     let Ok(t) = clock_gettime(ClockId::CLOCK_MONOTONIC) else { return 0 };
     let seconds = u64::try_from(t.tv_sec()).unwrap_or(0);

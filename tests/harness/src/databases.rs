@@ -1,6 +1,6 @@
-//! Real databases on this machine: PostgreSQL servers with their guards and agents, etcd, the servers that drive them, and Patroni.
+//! Runs real databases locally: PostgreSQL with watchdogs and agents, etcd, Tidegate servers, and Patroni.
 //!
-//! Owns how they are made, loaded, broken and ended. Only what was started here is ended, by its id.
+//! Covers setup, load, fault injection and teardown. Only processes started here are stopped, by pid.
 
 mod cell;
 mod evidence;
@@ -34,15 +34,15 @@ use std::time::{Duration, Instant};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// The name of a cell's database.
+/// Name of the test database.
 pub const DATABASE: &str = "payroll";
-/// For what takes seconds on an idle machine.
+/// Timeout for operations that take seconds on an idle host.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Asks `condition` until it gives a value, at most for `limit`.
+/// Polls `condition` until it succeeds, for at most `limit`.
 ///
 /// # Errors
-/// Names `what` and the last reason when the time is over.
+/// On timeout, returns `what` and the last error.
 pub async fn until<T, F>(what: &str, limit: Duration, mut condition: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
@@ -57,10 +57,10 @@ where
     }
 }
 
-/// For a test that cannot run here, because of `want`: aloud it is left out, unless real parts are required.
+/// Reports that a test is skipped because `want` is missing.
 ///
 /// # Errors
-/// Says `want` where all is to be tested.
+/// Fails with `want` if real dependencies are required.
 pub fn left_out(want: &str) -> Result<()> {
     if crate::real_parts_required() {
         bail!("{want}");
@@ -69,10 +69,10 @@ pub fn left_out(want: &str) -> Result<()> {
     Ok(())
 }
 
-/// Runs a command to its end, and gives its standard output.
+/// Runs a command to completion and returns its standard output.
 ///
 /// # Errors
-/// With its exit status and all that it printed, when it fails.
+/// If the command fails, returns its exit status and all its output.
 pub async fn output(command: &mut Command) -> Result<String> {
     let shown = format!("{:?}", command.as_std());
     let done = timeout(PATIENCE * 2, command.kill_on_drop(true).output()).await.context(shown.clone())?;
@@ -82,7 +82,7 @@ pub async fn output(command: &mut Command) -> Result<String> {
     Ok(out)
 }
 
-/// Has the ground's authority issue a certificate, with its key, into `file`.
+/// Issues a certificate and key from the testbed's CA into `file`.
 async fn certificate(ground: &Ground, part: &str, name: &str, host: Host, file: &Path) -> Result<()> {
     let mut command = Command::new(ground.program("tidegate")?);
     command.args(["pki", "issue", part, name, "--san", &ground.ip(host).to_string(), "--dir"]).arg(ground.folder());

@@ -1,4 +1,4 @@
-//! `demo`, `rehearse`, `verify-run`: opens a cast, has stories played, prints and writes what came of it.
+//! The `demo`, `rehearse` and `verify-run` subcommands: start a deployment, run scenarios, and report the results.
 
 use crate::cast::{Cast, Options};
 use crate::databases::stories::{Story as DatabaseStory, outcome};
@@ -14,15 +14,15 @@ use crate::topology::ControlPlane;
 use std::path::{Path, PathBuf};
 use tidegate_domain::PicoDollars;
 
-/// What was asked for.
+/// Options of the `demo` subcommand.
 #[derive(Debug, Clone)]
 pub(crate) struct DemoOptions {
     pub cast: Options,
     pub all: bool,
     pub stories: Vec<String>,
-    /// How the cloud of the driving server dies.
+    /// Failure mode of the provider that hosts the leader.
     pub way: Option<Fault>,
-    /// Requests per second and proxy; else as the control plane leaves room for.
+    /// Requests per second per proxy. The default depends on the control plane.
     pub rate: Option<u64>,
     pub stay: bool,
     pub headless: bool,
@@ -30,10 +30,10 @@ pub(crate) struct DemoOptions {
     pub keep_runs: bool,
 }
 
-/// Set when the demo only stays up for a person: whether its stories held. A Ctrl-C is then the end that was announced.
+/// Set once the demo is only being kept up by `--stay`, to whether its scenarios passed. Ctrl-C is then a normal exit.
 pub(crate) static STAYS: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
 
-/// Which stories those options mean.
+/// The scenarios selected by `options`.
 fn chosen(options: &DemoOptions, network: Option<&str>) -> anyhow::Result<Vec<Story>> {
     let mut all = stories::all(network == Some("loopback"));
     if options.cast.links.is_some() {
@@ -50,24 +50,24 @@ fn chosen(options: &DemoOptions, network: Option<&str>) -> anyhow::Result<Vec<St
     let names = all.iter().map(|s| s.name).chain(DatabaseStory::ALL.map(DatabaseStory::name));
     let names: Vec<&str> = names.chain(priced::NAMES).chain([PODS_MOVE]).collect();
     for asked in &options.stories {
-        anyhow::ensure!(names.contains(&asked.as_str()), "no story `{asked}`; there are: {}", names.join(", "));
+        anyhow::ensure!(names.contains(&asked.as_str()), "unknown scenario `{asked}`; expected one of: {}", names.join(", "));
     }
     Ok(all.into_iter().filter(|s| options.stories.iter().any(|n| n == s.name)).collect())
 }
 
-/// The demo. True where all held.
+/// Runs the demo. Returns true if every invariant held.
 pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     let started = crate::clock::now_ns();
-    // What cannot be played is said before anything is started.
+    // Reject invalid selections before starting anything.
     let wanted = chosen(&options, None)?;
     let mut databases = DatabaseStory::ALL.to_vec();
     let asked = |name: &str| options.stories.iter().any(|n| n == name) || (options.all && options.stories.is_empty());
     databases.retain(|s| asked(s.name()));
-    // Each of these has a cast of its own.
+    // Each of these runs on its own deployment.
     let separate: Vec<&str> = priced::NAMES.into_iter().chain([PODS_MOVE]).filter(|name| asked(name)).collect();
     anyhow::ensure!(
         !options.stay || wanted.len() + separate.len() > 0,
-        "--stay keeps proxies up, and these stories have none"
+        "--stay keeps proxies running, but these scenarios have none"
     );
     fresh(&options.cast.runs)?;
     let timeline = Timeline::new(options.headless);
@@ -92,21 +92,21 @@ pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     }
     let ok = report(&timeline, &options)?;
     let took = crate::clock::ms_between(started, crate::clock::now_ns()) / 1000;
-    timeline.always(&format!("{} stories in {took} s", wanted.len() + databases.len() + separate.len()));
+    timeline.always(&format!("{} scenarios in {took} s", wanted.len() + databases.len() + separate.len()));
     if !options.keep_runs {
         let _ = std::fs::remove_dir_all(&options.cast.runs);
     }
     Ok(ok)
 }
 
-/// Plays the stories that have proxies.
+/// Runs the scenarios that use proxies.
 async fn traffic(options: &DemoOptions, wanted: &[Story], timeline: &Timeline) -> anyhow::Result<()> {
     timeline.title("Tidegate", "three clouds, nine regions, real proxies, real load");
-    timeline.say(Icon::Note, "plain text between the parts, and minimum residency is 20 s: this is a demo");
-    // Each kind of control plane has a cast of its own.
+    timeline.say(Icon::Note, "demo settings: plaintext between components, and a dwell time of 20 s");
+    // Each kind of control plane gets its own deployment.
     let mut parts = vec![ControlPlane::Alone, ControlPlane::EachProvider];
     parts.retain(|part| wanted.iter().any(|s| s.control() == *part));
-    let last = parts.pop().ok_or_else(|| anyhow::anyhow!("no story is to be played"))?;
+    let last = parts.pop().ok_or_else(|| anyhow::anyhow!("no scenario selected"))?;
     for part in parts.clone() {
         let player = played(options, part, options.cast.runs.clone(), timeline).await?;
         player.cast.close().await;
@@ -114,7 +114,7 @@ async fn traffic(options: &DemoOptions, wanted: &[Story], timeline: &Timeline) -
     let runs = if parts.is_empty() { options.cast.runs.clone() } else { options.cast.runs.join(SEVERAL) };
     let mut player = played(options, last, runs, timeline).await?;
     if options.stay {
-        // The longest that an answer can take: all lines of the stories are then written.
+        // Wait out the longest possible response, so that all raw lines have been written.
         tokio::time::sleep(std::time::Duration::from_millis(5_200)).await;
         let ok = report(timeline, options)?;
         if let Err(e) = player.make_whole().await {
@@ -127,7 +127,7 @@ async fn traffic(options: &DemoOptions, wanted: &[Story], timeline: &Timeline) -
     Ok(())
 }
 
-/// Opens a cast and plays all that is wanted with this control plane.
+/// Starts a deployment with this control plane and runs the selected scenarios that use it.
 async fn played<'a>(
     options: &DemoOptions,
     servers: ControlPlane,
@@ -140,7 +140,7 @@ async fn played<'a>(
     let mut stories = chosen(options, Some(cast.network.name()))?;
     stories.retain(|s| s.control() == servers);
     cast.write_facts(&stories.iter().map(|s| s.name).collect::<Vec<_>>())?;
-    timeline.say(Icon::Held, "everything stands and carries load");
+    timeline.say(Icon::Held, "everything is up and serving load");
     let mut player = Player::new(cast, timeline).await?;
     for story in &stories {
         player.play(story).await;
@@ -149,7 +149,7 @@ async fn played<'a>(
     Ok(player)
 }
 
-/// Summary from the files alone, printed and written.
+/// Computes the summary from the raw files, then prints and writes it.
 fn report(timeline: &Timeline, options: &DemoOptions) -> anyhow::Result<bool> {
     let json = summary::of(&options.cast.runs)?;
     print_summary(timeline, &json);
@@ -159,22 +159,22 @@ fn report(timeline: &Timeline, options: &DemoOptions) -> anyhow::Result<bool> {
     Ok(json.ok)
 }
 
-/// A run's directory must not hold another run's lines.
+/// Ensures that `dir` contains no files from another run.
 fn fresh(dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir)?;
     let used = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER, PODS_MOVE, real_pods::SKIPPED_FILE]
         .iter()
         .chain(&priced::NAMES)
         .any(|name| dir.join(name).exists());
-    anyhow::ensure!(!used, "{} holds a run already: name an empty directory", dir.display());
+    anyhow::ensure!(!used, "{} already contains a run: choose an empty directory", dir.display());
     Ok(())
 }
 
-/// The anchor alone.
+/// Runs the outages against the baseline Envoy alone.
 pub(crate) async fn rehearse(runs: PathBuf, loopback: bool) -> anyhow::Result<bool> {
     fresh(&runs)?;
     let timeline = Timeline::new(false);
-    timeline.title("rehearsal", "a static Envoy alone, tuned as well as one can, under the four outages");
+    timeline.title("rehearsal", "a well-tuned static Envoy alone, under the four outages");
     let options = Options {
         runs: runs.clone(),
         loopback,
@@ -207,12 +207,12 @@ pub(crate) async fn rehearse(runs: PathBuf, loopback: bool) -> anyhow::Result<bo
 
 fn anchor_line(m: &crate::shape::Measures) -> String {
     format!(
-        "{} requests, {} GET + {} POST failed, {} GET over 200 ms, {} tries at the dead",
+        "{} requests, {} GET + {} POST failed, {} GET over 200 ms, {} attempts to dead endpoints",
         m.requests, m.failed_get, m.failed_post, m.over_200ms_get, m.reached_dead_before_ack
     )
 }
 
-/// Recomputes and prints. True where all held.
+/// Recomputes and prints a run's summary. Returns true if every invariant held.
 pub(crate) fn verify_run(dir: &Path, json: Option<&Path>) -> anyhow::Result<bool> {
     let found = summary::of(dir)?;
     print_summary(&Timeline::new(false), &found);
@@ -252,7 +252,7 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
         timeline.always(&format!("\n{table}"));
     }
     for fault in &json.faults {
-        timeline.always(&format!("  {} the run's files: {fault}", timeline.paint("31", "!")));
+        timeline.always(&format!("  {} inconsistent run files: {fault}", timeline.paint("31", "!")));
     }
     for row in &json.stories {
         if let Some(why) = &row.skipped {
@@ -264,7 +264,7 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
     }
     for row in &json.stories {
         let ours = row.measures.ailing.as_ref().map(|a| ("ours", a));
-        let anchor = row.anchor.as_ref().and_then(|m| m.ailing.as_ref()).map(|a| ("E-t, static", a));
+        let anchor = row.anchor.as_ref().and_then(|m| m.ailing.as_ref()).map(|a| ("static Envoy", a));
         for (who, ailing) in ours.into_iter().chain(anchor) {
             timeline.always(&format!("  {} · {who}: {}", row.name, ailing_line(ailing)));
         }
@@ -283,7 +283,7 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
     }
     let envoy =
         if json.envoy_version.is_empty() { "no Envoy".to_owned() } else { format!("Envoy {}", json.envoy_version) };
-    let verdict = if json.ok { "every invariant held" } else { "an invariant broke" };
+    let verdict = if json.ok { "every invariant held" } else { "an invariant was violated" };
     timeline.always(&format!("{verdict} · {envoy} · {}", json.network));
 }
 
@@ -297,7 +297,7 @@ fn database_table(rows: &[StoryRow]) -> comfy_table::Table {
         "writes paused",
         "acked rows",
         "lost rows",
-        "log rewound",
+        "WAL rewound",
         "loss bound",
         "",
     ]);
@@ -318,23 +318,23 @@ fn database_table(rows: &[StoryRow]) -> comfy_table::Table {
     table
 }
 
-/// What money did, in a line.
+/// One-line summary of cost-driven moves.
 fn money_line(m: &Money) -> String {
     let [peak, end] =
         [m.hourly_peak_micros, m.hourly_end_micros].map(|micros| PicoDollars(i128::from(micros) * 1_000_000));
     let when = m.spike_to_move_ms.map_or_else(String::new, |ms| format!(", {} s into the spike", ms / 1_000));
     let (class, moves) = (priced::CLASS, tidegate_api::words::counted(m.moves as usize, "move"));
     format!(
-        "{class}: {} refusals, {moves} for money{when}; an hour cost {peak} at most and {end} at the end; \
-         Belgium saw {} requests of `open` and {} of other classes",
+        "{class}: {} refusals, {moves} for cost{when}; hourly cost peaked at {peak} and ended at {end}; \
+        Belgium received {} requests of `open` and {} of other classes",
         m.refusals, m.belgium_open, m.belgium_others
     )
 }
 
-/// What evictions did, in a line.
+/// One-line summary of evictions.
 fn storm_line(s: &Storm) -> String {
     format!(
-        "{} of {} machines went within {} s, each empty within {} ms of its notice; no region took more than {} % of what left",
+        "{} of {} instances evicted within {} s, each drained within {} ms of its notice; no region took more than {} % of the displaced traffic",
         s.evicted,
         s.machines,
         s.within_ms / 1_000,
@@ -343,25 +343,25 @@ fn storm_line(s: &Storm) -> String {
     )
 }
 
-/// What several servers did, in a line.
+/// One-line summary of leadership changes.
 fn servers_line(s: &Servers) -> String {
     let mut words = match s.takeover_ms {
-        Some(ms) => format!("another server than {} drove after {ms} ms", s.driver),
-        None => format!("{} drove all the time", s.driver),
+        Some(ms) => format!("another server took over from {} after {ms} ms", s.driver),
+        None => format!("{} stayed leader throughout", s.driver),
     };
     if let Some(way) = &s.way {
-        let with = if s.store_leader_died { ", the leader of the store with it" } else { "" };
-        words += &format!("; {way}{with}; {} % of the requests had gone there", s.dead_share_bps / 100);
+        let with = if s.store_leader_died { ", including the etcd leader" } else { "" };
+        words += &format!("; {way}{with}; that provider had served {} % of requests", s.dead_share_bps / 100);
     }
     words + &format!("; {} resources changed at subscribers", s.changed_resources)
 }
 
-/// What came of a bad and a sound configuration, in a line.
+/// One-line summary of rolling out a bad and then a good configuration.
 fn rollout_line(r: &Rollout) -> String {
     let after = |ms: Option<i64>| ms.map_or_else(|| "never".to_owned(), |ms| format!("after {ms} ms"));
     format!(
-        "{} tried the bad configuration after {} ms, which was rolled back {}; {} of its requests failed, and {} others; \
-         {} other proxies had it; the sound one was taken {}, and every proxy had it {}",
+        "canary {} got the bad configuration after {} ms, rolled back {}; {} requests failed there and {} elsewhere; \
+        {} other proxies received it; the good one was accepted {} and reached every proxy {}",
         r.edge,
         r.tried_ms,
         after(r.rolled_back_ms),
@@ -373,15 +373,15 @@ fn rollout_line(r: &Rollout) -> String {
     )
 }
 
-/// What an ailing place did to one set of proxies, in a line.
+/// One-line summary of a degraded region's effect on one set of proxies.
 fn ailing_line(a: &Ailing) -> String {
     let s =
         |ms: Option<i64>| ms.map_or_else(|| "never".to_owned(), |ms| format!("{}.{:02} s", ms / 1000, ms % 1000 / 10));
     let ms = |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| format!("{}.{} ms", us / 1000, us % 1000 / 100));
     let all = 100.0 * (a.failed_get + a.failed_post) as f64 / (a.get + a.post).max(1) as f64;
     format!(
-        "{} loses weight after {}, all of it after {}; in {}.{} s {} of {} GETs and {} of {} POSTs failed, {all:.2} % of all; \
-         {} requests reached it after 15 s; p99 there {} → {}; back {} after the repair, fell {} times again",
+        "{} starts losing weight after {}, reaches zero after {}; in {}.{} s, {} of {} GETs and {} of {} POSTs failed ({all:.2} % overall); \
+        {} requests reached it after 15 s; its p99 {} → {}; weight restored {} after the repair, dropped again {} times",
         a.place,
         s(a.weight_falls_ms),
         s(a.weight_gone_ms),
@@ -403,7 +403,7 @@ fn cells(row: &StoryRow) -> Vec<String> {
     let m = &row.measures;
     let ms = |v: Option<i64>| v.map_or_else(|| "-".to_owned(), |v| format!("{v} ms"));
     let state = match (&row.skipped, row.broken.is_empty()) {
-        (Some(_), _) => "not played",
+        (Some(_), _) => "skipped",
         (None, true) => "✓",
         (None, false) => "!",
     };
@@ -423,7 +423,7 @@ fn cells(row: &StoryRow) -> Vec<String> {
     ]
 }
 
-/// Stays until interrupted.
+/// Prints commands to try and waits until interrupted.
 async fn stay(player: &Player<'_>, timeline: &Timeline) {
     let cast = &player.cast;
     let bin = cast.paths.bin.join("tidegate");
@@ -452,7 +452,7 @@ async fn stay(player: &Player<'_>, timeline: &Timeline) {
     }
     for server in &cast.topology.servers {
         if let Some(pid) = cast.pid(&server.name) {
-            timeline.always(&format!("  kill -9 {pid}     # {}: watch the edges go on", server.name));
+            timeline.always(&format!("  kill -9 {pid}     # {}: the edges keep serving", server.name));
         }
     }
     std::future::pending::<()>().await;

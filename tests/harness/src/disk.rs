@@ -1,4 +1,4 @@
-//! A small file system for tests of a full disk. Owns its mount.
+//! A small mounted file system for disk-full tests.
 
 use crate::real_parts_required;
 use anyhow::{Result, bail};
@@ -7,17 +7,17 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A file system of its own, small enough to fill; unmounted when dropped.
+/// A tmpfs small enough to fill. Unmounted on drop.
 #[derive(Debug)]
 pub struct SmallDisk {
     at: PathBuf,
 }
 
 impl SmallDisk {
-    /// Mounts `mebibytes` at `at`; none where this machine refuses that.
+    /// Mounts `mebibytes` at `at`. Returns `None` if this host does not allow it.
     ///
     /// # Errors
-    /// When it fails for another reason than a missing right, though real parts are required and we are root.
+    /// If running as root with real dependencies required, and mounting fails for a reason other than permissions.
     pub fn mount(at: &Path, mebibytes: u32) -> Result<Option<Self>> {
         fs::create_dir_all(at)?;
         let root = nix::unistd::geteuid().is_root();
@@ -30,7 +30,7 @@ impl SmallDisk {
             Ok(out) => String::from_utf8_lossy(&out.stderr).trim().to_owned(),
             Err(error) => error.to_string(),
         };
-        // A root without the right to mount (a plain container) cannot be given one by any setup.
+        // No setup step can grant the mount capability to root in an unprivileged container.
         let forbidden = ["permission denied", "not permitted"].iter().any(|w| refused.to_lowercase().contains(w));
         if root && real_parts_required() && !forbidden {
             bail!("a small file system could not be mounted: {refused}");
@@ -39,10 +39,10 @@ impl SmallDisk {
         Ok(None)
     }
 
-    /// Writes until nothing fits any more, but at most `limit` bytes; how many did.
+    /// Writes until the disk is full or `limit` bytes are written. Returns the number written.
     ///
     /// # Errors
-    /// When writing fails for another reason than a full disk.
+    /// If writing fails for a reason other than a full disk.
     pub fn fill(&self, name: &str, limit: u64) -> Result<u64> {
         let mut file = fs::File::create(self.at.join(name))?;
         let mut written = 0;
@@ -69,7 +69,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: the server's last files may still be open.
+        // Unmount lazily, because the server may still have files open.
         let _ = Command::new("umount").arg("-l").arg(&self.at).status();
     }
 }

@@ -1,7 +1,5 @@
-//! A real etcd of several members: each a process of its own, at a place of its own.
-//!
-//! Owns their addresses, starting, stopping and killing them, and who leads. Refuses to speak etcd's own protocol: what is
-//! kept there is its users' matter.
+//! Runs a real multi-member etcd cluster: starts, pauses and kills members, and finds or moves the leader. It does not
+//! access the stored data.
 
 mod apart;
 
@@ -17,22 +15,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Patience for an election on a busy machine.
+/// Time allowed for an election on a busy host.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Ports of a member in a namespace of its own.
+/// Client port of a member in its own namespace.
 pub(crate) const CLIENTS: u16 = 2379;
-/// Where members speak to each other there.
+/// Peer port of a member in its own namespace.
 pub(crate) const PEERS: u16 = 2380;
 
-/// Files that guard the members towards their clients; all PEM.
+/// PEM files for mutual TLS between members and clients.
 #[derive(Debug, Clone)]
 pub struct Guard {
-    /// Authority that signed clients and members.
+    /// CA that signed the client and member certificates.
     pub ca: PathBuf,
-    /// The members' certificate: good for all their addresses, as server and as client.
+    /// The members' certificate, valid for all their addresses and for both server and client use.
     pub certificate: PathBuf,
-    /// Its key.
+    /// Private key of the certificate.
     pub key: PathBuf,
 }
 
@@ -43,7 +41,7 @@ struct Member {
     running: Option<Running>,
 }
 
-/// A cluster whose members can be killed, stopped and started one by one. All end when it is dropped.
+/// A cluster whose members can be killed, paused and started individually. Dropping it stops them all.
 ///
 /// ```no_run
 /// # async fn story(dir: &std::path::Path) -> anyhow::Result<()> {
@@ -59,21 +57,21 @@ pub struct Etcd {
     members: Vec<Member>,
     guarded: bool,
     http: reqwest::Client,
-    // Last: what it has on record is killed after all else is gone.
+    // Declared last, so that its recorded processes are killed after everything else is dropped.
     slot: Arc<Slot>,
 }
 
 impl Etcd {
-    /// Starts `members` on loopback, each at an address and ports of its own, with data and logs in `dir`. Returns when they
-    /// have a leader; guarded ones do not say whether they have.
+    /// Starts `members` on separate loopback addresses, with data and logs in `dir`. Waits for a leader, unless TLS is
+    /// enabled.
     ///
     /// # Errors
-    /// When there is no `etcd` on PATH, or a member does not come up.
+    /// If `etcd` is not on PATH or a member fails to start.
     pub async fn on_loopback(dir: &Path, members: u8, guard: Option<&Guard>) -> Result<Self> {
         Self::started(dir, members, guard, None).await
     }
 
-    /// The same, with member `away` not yet started.
+    /// Like [`Self::on_loopback`], but leaves member `away` stopped.
     ///
     /// # Errors
     /// As [`Self::on_loopback`].
@@ -96,8 +94,7 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// A cluster with a member at each of these places of a network (a cloud of a story, and the address that it gives the
-    /// member). None is started yet: see [`Self::recipes`].
+    /// Configures a cluster with one member at each (site, address), without starting it. See [`Self::recipes`].
     pub(crate) fn at(
         network: &Network,
         slot: Arc<Slot>,
@@ -145,33 +142,33 @@ impl Etcd {
         Ok(Self { members, guarded: guard.is_some(), http, slot })
     }
 
-    /// Where clients reach the members, in order.
+    /// The members' client addresses, in order.
     #[must_use]
     pub fn clients(&self) -> Vec<SocketAddr> {
         self.members.iter().map(|m| m.client).collect()
     }
-    /// What `--store` takes for this cluster.
+    /// The `--store` value for this cluster.
     #[must_use]
     pub fn place(&self, prefix: &str) -> String {
         self.place_beside(0, prefix)
     }
-    /// The same for whoever stands beside member `i`: that one is asked first.
+    /// The `--store` value that lists member `i` first.
     pub(crate) fn place_beside(&self, i: usize, prefix: &str) -> String {
         let mut members: Vec<String> = self.members.iter().map(|m| m.client.to_string()).collect();
         members.rotate_left(i);
         format!("etcd://{}{prefix}", members.join(","))
     }
-    /// How the members are started, for a cast that starts and ends them with all else that stands at their places.
+    /// The members' process specifications, for a deployment that starts and stops them along with their sites.
     pub(crate) fn recipes(&self) -> Vec<Recipe> {
         self.members.iter().map(|m| m.recipe.clone()).collect()
     }
 
-    /// Who leads, as a majority of the members says; waits for an election.
+    /// Waits until a majority agrees on a leader and returns its index.
     ///
     /// # Errors
-    /// When there is none in time. Not for guarded members: they would ask for a certificate.
+    /// On timeout, or if TLS is enabled, since the query presents no client certificate.
     pub async fn leader(&self) -> Result<usize> {
-        ensure!(!self.guarded, "guarded members do not say who leads");
+        ensure!(!self.guarded, "cannot query the leader when TLS is enabled");
         until("etcd has a leader", PATIENCE, || async {
             let mut said = Vec::new();
             for member in &self.members {
@@ -183,7 +180,7 @@ impl Etcd {
         .await
         .with_context(|| self.last_words())
     }
-    /// Whether all members answer and name one leader.
+    /// Whether all members respond and report the same leader.
     pub(crate) async fn agrees(&self) -> bool {
         let said = futures::future::join_all(self.members.iter().map(|m| self.status(m.client))).await;
         let leaders: Option<std::collections::BTreeSet<String>> = said.into_iter().map(|s| Some(s?.1)).collect();
@@ -197,14 +194,14 @@ impl Etcd {
         Some((word(&said["header"]["member_id"])?, word(&said["leader"])?))
     }
 
-    /// Makes member `i` lead; both it and the one that leads must be well.
+    /// Moves leadership to member `i`. It and the current leader must both be healthy.
     pub(crate) async fn let_lead(&self, i: usize) -> Result<()> {
         let leader = self.leader().await?;
         if leader == i {
             return Ok(());
         }
         let (id, _) =
-            self.status(self.members[i].client).await.context("the member that is to lead does not answer")?;
+            self.status(self.members[i].client).await.context("the intended leader does not respond")?;
         let program = on_path("etcdctl").context("no `etcdctl` on PATH: run `cargo xtask setup`")?;
         let asked = tokio::process::Command::new(program)
             .env("ETCDCTL_API", "3")
@@ -216,30 +213,30 @@ impl Etcd {
         until("the member leads", PATIENCE, || async { (self.leader().await.ok()? == i).then_some(()) }).await
     }
 
-    /// Kills member `i` (SIGKILL) and waits for its end.
+    /// Kills member `i` with SIGKILL and waits for it to exit.
     pub async fn kill(&mut self, i: usize) {
         if let Some(mut running) = self.members[i].running.take() {
             running.kill().await;
         }
     }
-    /// Starts member `i`, on its data where it has run before.
+    /// Starts member `i`, reusing its data if it ran before.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it cannot be started.
     pub fn start(&mut self, i: usize) -> Result<()> {
         self.start_on(&Network::Loopback { slot: self.slot.number }, i)
     }
-    /// The same in a network that is not this machine's own.
+    /// Like [`Self::start`], but in the given network.
     pub(crate) fn start_on(&mut self, network: &Network, i: usize) -> Result<()> {
         let member = &mut self.members[i];
         member.running = Some(member.recipe.start(network, &self.slot)?);
         Ok(())
     }
-    /// Lets member `i` stand still (SIGSTOP): its connections stay open and nothing answers.
+    /// Pauses member `i` with SIGSTOP. Its connections stay open but get no response.
     pub fn freeze(&self, i: usize) {
         self.members[i].running.iter().for_each(Running::freeze);
     }
-    /// Lets it go on.
+    /// Resumes member `i`.
     pub fn thaw(&self, i: usize) {
         self.signal(i, Signal::SIGCONT);
     }
@@ -249,7 +246,7 @@ impl Etcd {
         }
     }
 
-    /// The last lines of every member's log, for a person who asks why it did not come up.
+    /// The tail of every member's log, for diagnostics.
     #[must_use]
     pub fn last_words(&self) -> String {
         let told = self.members.iter().filter_map(|m| m.running.as_ref());
@@ -257,7 +254,7 @@ impl Etcd {
     }
 }
 
-/// In a namespace the usual port is free; on loopback one is picked.
+/// Uses the default port in a namespace, and a free one on loopback.
 fn free(network: &Network, ip: Ipv4Addr, usual: u16) -> Result<SocketAddr> {
     match network {
         Network::Namespaces { .. } => Ok((ip, usual).into()),

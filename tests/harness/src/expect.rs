@@ -1,5 +1,4 @@
-//! What must hold in every story, as sentences over its row. Owns the demo's invariants; refuses gates of speed: those
-//! are the bench's, with targets of their own.
+//! Invariants checked on every scenario's results. Performance targets are checked by the benchmarks instead.
 
 mod priced;
 
@@ -7,20 +6,22 @@ use crate::pod_scenarios::real_pods::PODS_MOVE;
 use crate::shape::{ProxyCount, StoryRow};
 use crate::stories::{BAD_ROLLOUT, DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE};
 
-/// Failed and not shed when two of three providers die, in thousandths of what was sent in the 10 s after.
+/// Maximum share of requests that fail, excluding shed ones, in the 10 s after two of three providers go down. In
+/// thousandths.
 const TWO_PROVIDERS: u64 = 10;
-/// Failed while the server and a provider are dead, in thousandths.
+/// Maximum share that fails while the server and a provider are both down, in thousandths.
 const SERVER_AND_PROVIDER: u64 = 20;
-/// Arrivals that the load generator itself could not send in time, in thousandths: more, and nothing was measured.
+/// Maximum share that the load generator fails to send on time, in thousandths. Above this the run is invalid.
 const LEFT_OUT: u64 = 10;
-/// By when a place that ails begins to lose its weight.
+/// Deadline for a degraded region to start losing weight.
 const FALLS_MS: i64 = 10_000;
-/// What the cloud of the driving server must carry before it dies, in basis points of all requests. The bench asks for more.
+/// Minimum share of all requests that the leader's provider must carry before it fails, in basis points. The benchmark
+/// requires more.
 const DEAD_SHARE: u64 = 5_000;
-/// GETs that may fail because of it, in thousandths.
+/// Maximum share of GETs that may fail because of a degraded region, in thousandths.
 const AILING_GET: u64 = 1;
 
-/// What did not hold in `row`.
+/// Describes each invariant that `row` violates.
 pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
     let m = &row.measures;
     let mut out = Vec::new();
@@ -32,34 +33,34 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
             out.push(format!("{value} {what}"));
         }
     };
-    // The player's own wait for these is no proof: they must stand in what the server said.
+    // The runner having waited for these is not proof: they must appear in the server's recorded events.
     zero(
         u64::from(row.is_outage() && m.fault_to_verdict_ms.is_none()),
-        "verdict of the server is not in its own words",
+        "verdict is missing from the server's events",
     );
-    zero(u64::from(row.is_outage() && m.fault_to_all_acked_ms.is_none()), "acknowledgement of all is not on record");
-    zero(m.forbidden_requests, "requests reached a place where their class may not be");
+    zero(u64::from(row.is_outage() && m.fault_to_all_acked_ms.is_none()), "acknowledgement by all proxies is missing from the record");
+    zero(m.forbidden_requests, "requests reached a region forbidden for their class");
     zero(m.double_posts, "POSTs were executed twice");
     let failed = m.failed_get + m.failed_post;
     if row.name != "all-down" {
-        // From the moment when new weights stand; in an all-down the old ones do, whatever they weigh.
-        zero(m.over_limit_ms, "ms with a region over its limit by our weights");
+        // Counted from when new weights apply. In `all-down` the old weights are kept, whatever load they cause.
+        zero(m.over_limit_ms, "ms during which our weights put a region over its limit");
     }
     if !matches!(row.name.as_str(), "capacity-cascade" | "two-providers" | "control-plane-death") {
-        zero(m.shed, "requests were shed though there was room for all");
+        zero(m.shed, "requests were shed despite sufficient capacity");
     }
     match row.name.as_str() {
-        // Weights alone move here: nobody may notice.
+        // Only weights change in these scenarios, so clients must not notice.
         "operator-drain" | "recovery" | "forbidden-cheapest" | PODS_MOVE => {
             zero(failed, "requests failed while only weights moved");
-            zero(m.failed_in_flight, "requests under way failed while only weights moved");
-            zero(m.reached_drained, "requests reached a drained place after it was said to be empty");
+            zero(m.failed_in_flight, "in-flight requests failed while only weights moved");
+            zero(m.reached_drained, "requests reached a drained region after it was reported empty");
             zero(m.idle_forbidden_s, "seconds in which Belgium served nothing of its own class");
         }
-        "all-down" => zero(failed, "requests failed though every backend was well"),
+        "all-down" => zero(failed, "requests failed although every backend was healthy"),
         "machine-stall" => {
-            zero(failed, "requests failed that were due after a pause that hit everything alike");
-            zero(m.endpoints_not_back, "endpoints carry nothing any more after the pause");
+            zero(failed, "requests failed that were due after the whole host resumed");
+            zero(m.endpoints_not_back, "endpoints received no traffic after the pause");
         }
         "capacity-cascade" => {
             zero(m.shed_high, "requests of the highest class were shed");
@@ -67,7 +68,7 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
             zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
             if m.shed == 0 {
                 out.push(
-                    "nothing was shed though the survivors could not hold all: the test proves nothing".to_owned(),
+                    "nothing was shed although the surviving regions lacked capacity: the test proves nothing".to_owned(),
                 );
             }
         }
@@ -77,12 +78,12 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
             zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
         }
         "control-plane-death" => {
-            zero(m.empty_or_older, "empty or older responses were sent by the server that came back");
+            zero(m.empty_or_older, "empty or outdated responses were sent by the restarted server");
         }
         _ => {}
     }
     if row.name == "forbidden-cheapest" && m.control_forbidden_requests.unwrap_or(0) == 0 {
-        out.push("the control run reached nothing forbidden: the counter is not to be trusted".to_owned());
+        out.push("the control run recorded no forbidden requests, so the counter cannot be trusted".to_owned());
     }
     out.extend([ailing(row), servers(row), rollout(row), shares(row), priced::broken(row)].concat());
     if m.requests == 0 {
@@ -91,13 +92,13 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
     out
 }
 
-/// What must be so of several servers.
+/// Invariants of scenarios with several servers.
 fn servers(row: &StoryRow) -> Vec<String> {
     let m = &row.measures;
     if ![DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE].contains(&row.name.as_str()) {
         return Vec::new();
     }
-    let Some(servers) = m.servers.as_ref() else { return vec!["there were no several servers".to_owned()] };
+    let Some(servers) = m.servers.as_ref() else { return vec!["the run did not have several servers".to_owned()] };
     let mut out = Vec::new();
     if servers.takeover_ms.is_none() {
         out.push(format!("no server took over from `{}`", servers.driver));
@@ -105,14 +106,14 @@ fn servers(row: &StoryRow) -> Vec<String> {
     if row.name == DEAD_CLOUD {
         if servers.dead_share_bps < DEAD_SHARE {
             let share = servers.dead_share_bps / 100;
-            out.push(format!("what died had answered {share} % of the requests: the test proves little"));
+            out.push(format!("the failed provider had served only {share} % of requests: the test proves little"));
         }
         return out;
     }
     let failed = m.failed_get + m.failed_post + m.failed_in_flight;
     for (count, what) in [
-        (failed, "requests failed while only servers went"),
-        (servers.changed_resources, "resources changed at subscribers though nothing else did"),
+        (failed, "requests failed while only servers were stopped"),
+        (servers.changed_resources, "resources changed at subscribers although nothing else changed"),
     ] {
         if count > 0 {
             out.push(format!("{count} {what}"));
@@ -121,46 +122,46 @@ fn servers(row: &StoryRow) -> Vec<String> {
     out
 }
 
-/// What must be so of a configuration that fails where one edge tries it, and of the sound one after it.
+/// Invariants for a configuration that fails on the canary edge, and for the good one that follows.
 fn rollout(row: &StoryRow) -> Vec<String> {
     if row.name != BAD_ROLLOUT {
         return Vec::new();
     }
     let Some(r) = row.measures.rollout.as_ref() else {
-        return vec!["no edge tried a configuration: nothing was measured".to_owned()];
+        return vec!["no canary ran: nothing was measured".to_owned()];
     };
     let (edge, others) = (&r.edge, r.failed_elsewhere + row.measures.failed_in_flight);
     let found = [
         (r.rolled_back_ms.is_none(), "the bad configuration was not rolled back".to_owned()),
-        (r.failed_there == 0, format!("no request failed at `{edge}`: the bad configuration was none")),
-        (others > 0, format!("{others} requests failed that `{edge}` did not have under the bad configuration")),
-        (!r.told_elsewhere.is_empty(), format!("{} had the bad configuration too", r.told_elsewhere.join(", "))),
-        (r.taken_ms.is_none(), "the sound configuration was not taken".to_owned()),
-        (r.all_have_ms.is_none(), "not every proxy was seen to have the sound configuration".to_owned()),
+        (r.failed_there == 0, format!("no request failed at `{edge}`: the bad configuration had no effect")),
+        (others > 0, format!("{others} requests failed outside the bad configuration's canary on `{edge}`")),
+        (!r.told_elsewhere.is_empty(), format!("{} also received the bad configuration", r.told_elsewhere.join(", "))),
+        (r.taken_ms.is_none(), "the good configuration was not accepted".to_owned()),
+        (r.all_have_ms.is_none(), "not every proxy was seen to have the good configuration".to_owned()),
     ];
     found.into_iter().filter(|(broken, _)| *broken).map(|(_, words)| words).collect()
 }
 
-/// What must be so of a place that ails behind a well health path.
+/// Invariants for a degraded region that passes health checks.
 fn ailing(row: &StoryRow) -> Vec<String> {
     let named = matches!(row.name.as_str(), "gray" | "shallow-check");
     let Some(a) = row.measures.ailing.as_ref() else {
-        return if named { vec!["no place ailed: nothing was measured".to_owned()] } else { Vec::new() };
+        return if named { vec!["no region was degraded: nothing was measured".to_owned()] } else { Vec::new() };
     };
     let mut out = Vec::new();
     match a.weight_falls_ms {
         None => out.push(format!("the weight of {} did not fall", a.place)),
-        Some(ms) if ms > FALLS_MS => out.push(format!("the weight of {} fell after {ms} ms, not in 10 s", a.place)),
+        Some(ms) if ms > FALLS_MS => out.push(format!("the weight of {} fell after {ms} ms, not within 10 s", a.place)),
         Some(_) => {}
     }
     if a.weight_gone_ms.is_none() {
-        out.push(format!("{} was never without weight", a.place));
+        out.push(format!("the weight of {} never reached zero", a.place));
     }
     if a.reached_after_15s > 0 {
         out.push(format!("{} requests reached {} later than 15 s after the fault", a.reached_after_15s, a.place));
     }
     if a.errors_there == 0 {
-        out.push(format!("{} answered no error: the fault was none", a.place));
+        out.push(format!("{} returned no errors: the fault had no effect", a.place));
     }
     if a.back_after_repair_ms.is_none() {
         out.push(format!("{} did not get its weight back", a.place));
@@ -171,7 +172,7 @@ fn ailing(row: &StoryRow) -> Vec<String> {
     out
 }
 
-/// Shares that are too large.
+/// Checks failure rates against their limits.
 fn shares(row: &StoryRow) -> Vec<String> {
     let m = &row.measures;
     let mut out = Vec::new();
@@ -186,17 +187,17 @@ fn shares(row: &StoryRow) -> Vec<String> {
         "two-providers" => share(m.failed_10s, m.requests_10s, TWO_PROVIDERS, "within 10 s"),
         "control-plane-death" => {
             let ((alone, of_alone), (both, of_both)) = (part(&m.server_dead_alone), part(&m.server_dead_and_fault));
-            share(alone, of_alone, 0, "while only the server was dead");
-            share(both, of_both, SERVER_AND_PROVIDER, "with the server and a provider dead");
+            share(alone, of_alone, 0, "while only the server was down");
+            share(both, of_both, SERVER_AND_PROVIDER, "with the server and a provider down");
         }
         _ => {}
     }
     if let Some(a) = &m.ailing {
-        share(a.failed_get, a.get, AILING_GET, "as GETs, until the ailing place was empty and 30 s after");
+        share(a.failed_get, a.get, AILING_GET, "among GETs, until 30 s after the degraded region was empty");
     }
-    // A pause of everything pauses the generator too.
+    // Pausing the whole host also pauses the generator.
     if row.name != "machine-stall" {
-        share(m.left_out, m.requests + m.left_out, LEFT_OUT, "to be sent in time, so that the run is void");
+        share(m.left_out, m.requests + m.left_out, LEFT_OUT, "to be sent on time, which invalidates the run");
     }
     out
 }

@@ -1,6 +1,5 @@
-//! The run's own configuration: the shipped example with the stage's addresses, written as the documents that the
-//! server reads. Owns writing a fleet as documents; refuses to invent anything: what is not an address, a price or a
-//! rule that a story changes stays as shipped.
+//! Builds a run's configuration from the shipped example and writes it as the documents that the server reads. Only
+//! addresses, and the prices and rules that a scenario changes, differ from the example.
 
 use crate::topology::Topology;
 use serde_json::{Map, Value, json};
@@ -8,18 +7,17 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tidegate_domain::{Bps, CheckKind, ClassMatch, Fleet, Millis, Permitted, PicoDollars, Service};
 
-/// A fleet and the policy documents that stand beside it.
+/// A fleet with its policy documents.
 #[derive(Debug, Clone)]
 pub(crate) struct Shipped {
-    /// The fleet of the example.
     pub fleet: Fleet,
-    /// Documents of policy and prices, (path, text), which are handed on as they are.
+    /// Policy and price documents as (path, text), passed through unchanged.
     pub policy: Vec<(String, String)>,
-    /// What servers are started with besides.
+    /// Extra server flags.
     pub server_flags: Vec<String>,
-    /// A region whose endpoints are a process each, so that they can die one by one.
+    /// A region that runs one process per endpoint, so that endpoints can be killed individually.
     pub machines: Option<&'static str>,
-    /// The declared demand stays as it is, and is not replaced by the load that is really sent.
+    /// Keep the declared demand instead of replacing it with the actual load.
     pub keep_demand: bool,
 }
 
@@ -37,7 +35,7 @@ pub(crate) fn example_with(files: &[(&str, &str)]) -> anyhow::Result<Shipped> {
 }
 
 impl Shipped {
-    /// Adds a file that is handed on as it is, and loads the fleet again with it.
+    /// Adds a pass-through file and reloads the fleet.
     pub(crate) fn with_file(mut self, path: &str, text: String) -> anyhow::Result<Self> {
         self.policy.push((path.to_owned(), text));
         let loaded = tidegate_config::load_documents(documents(&self.fleet, &self.policy)?);
@@ -55,8 +53,8 @@ fn load_example(documents: Vec<(String, String)>) -> anyhow::Result<Shipped> {
     Ok(Shipped { fleet: loaded.fleet, policy, server_flags: Vec::new(), machines: None, keep_demand: false })
 }
 
-/// Puts the stage's addresses into `fleet`, 20 s for minimum residency (a demo has no half hour), and declares the load
-/// that is really sent: `loads` is requests per second by client group.
+/// Adapts `fleet` to the harness: sets its addresses, shortens the dwell time to 20 s, and declares the actual load as
+/// demand. `loads` is requests per second by client group.
 pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<String, u64>) -> Fleet {
     for endpoint in fleet.endpoints.iter_mut().filter(|e| !e.is_discovered()) {
         if let Some(at) = topology.regions.iter().find_map(|r| r.endpoints.get(endpoint.name.as_str())) {
@@ -84,8 +82,8 @@ pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<St
             }
         }
     }
-    // Without namespaces all proxies share one machine's ports: the steered Envoy gets an address of its own, edges are
-    // told theirs by a flag.
+    // Without namespaces all proxies share the host's ports. The steered Envoy gets its own address here; edges get
+    // theirs from a flag.
     if topology.network == "loopback"
         && let Some(envoy) = topology.proxy("envoy")
     {
@@ -93,21 +91,21 @@ pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<St
             service.listener.address = envoy.address.ip().to_string();
         }
     }
-    // A story with prices has a time of its own.
+    // Cost scenarios set their own dwell time.
     if fleet.economics.is_none() {
         fleet.rules.min_residency = Millis(20_000);
     }
     fleet
 }
 
-/// Returns to normal sooner; what an outage does is bound by none of these.
+/// Shortens recovery. Neither setting affects failover.
 pub(crate) fn hasten(fleet: &mut Fleet) {
     fleet.rules.min_residency = Millis(1_000);
     fleet.rules.settle = Millis(1_000);
 }
 
-/// Where a server can die with its cloud, lets one provider carry 80 % of a class: under the example's cap none has 60 % of all requests.
-/// The way back then takes a step more, which a demo has no time for.
+/// With several servers, lets one provider carry 80% of a class, because under the example's cap none gets 60% of all
+/// requests. Recovery then takes an extra step, so the demo does not use this.
 pub(crate) fn concentrate(fleet: &mut Fleet, topology: &Topology) {
     if topology.servers.len() > 1 {
         fleet.classes.iter_mut().for_each(|class| class.provider_share_max = Bps::clamped(8_000));
@@ -121,14 +119,14 @@ pub(crate) fn free(fleet: &mut Fleet, region: &str) {
     }
 }
 
-/// Lets every class be where `region` is: what the control run takes away.
+/// Removes all residency restrictions, for the control run.
 pub(crate) fn permit_everywhere(fleet: &mut Fleet) {
     for class in &mut fleet.classes {
         class.permitted = Permitted::Anywhere;
     }
 }
 
-/// Another health-check path for every service.
+/// Sets the health check path of every service.
 pub(crate) fn health_path(fleet: &mut Fleet, wrong: &str) {
     for service in &mut fleet.services {
         if let CheckKind::Http { path, .. } = &mut service.check.kind {
@@ -137,7 +135,7 @@ pub(crate) fn health_path(fleet: &mut Fleet, wrong: &str) {
     }
 }
 
-/// Gives the driven service one more name; `forgets`: in the place of those that clients use.
+/// Adds a domain to the service under load. With `forgets`, it replaces the domains that clients use.
 pub(crate) fn rename(fleet: &mut Fleet, name: &str, forgets: bool) {
     let Some(service) = fleet.services.first_mut() else { return };
     if forgets {
@@ -146,16 +144,16 @@ pub(crate) fn rename(fleet: &mut Fleet, name: &str, forgets: bool) {
     service.domains.push(name.to_owned());
 }
 
-/// Multiplies every declared demand.
+/// Scales every declared demand by a percentage.
 pub(crate) fn demand_times(fleet: &mut Fleet, per_cent: u64) {
     for demand in fleet.classes.iter_mut().flat_map(|c| c.demand.iter_mut()) {
         demand.load.0 = demand.load.0 * per_cent / 100;
     }
 }
 
-/// The documents of `fleet` and the policy beside it.
+/// The documents of `fleet`, followed by the policy files.
 pub(crate) fn documents(fleet: &Fleet, policy: &[(String, String)]) -> anyhow::Result<Vec<(String, String)>> {
-    anyhow::ensure!(fleet.rules.freeze.is_empty(), "the stage does not write freeze windows");
+    anyhow::ensure!(fleet.rules.freeze.is_empty(), "the harness cannot write freeze windows");
     let mut out = vec![
         file("places.yaml", &places(fleet))?,
         file("senses.yaml", &senses(fleet))?,
@@ -178,12 +176,12 @@ pub(crate) fn write(dir: &Path, documents: &[(String, String)]) -> anyhow::Resul
     Ok(())
 }
 
-/// One document after the other.
+/// Joins documents into one file.
 fn file(name: &str, documents: &[String]) -> anyhow::Result<(String, String)> {
     Ok((name.to_owned(), documents.join("---\n")))
 }
 
-/// The head as people write it; the rest as JSON, which is YAML.
+/// Writes the header as YAML and the spec as JSON, which is valid YAML.
 fn document(kind: &str, name: &str, spec: &Value) -> String {
     format!("apiVersion: {}\nkind: {kind}\nname: {name}\nspec: {spec:#}\n", tidegate_config::API_VERSION)
 }
@@ -359,7 +357,7 @@ mod tests {
         let loads = BTreeMap::from([("edge-de".to_owned(), 400), ("edge-us".to_owned(), 200)]);
         let fleet = at_home(shipped.fleet, &topology, &loads);
         let total: u64 = fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
-        assert_eq!(total, 600_000, "declared is what is sent");
+        assert_eq!(total, 600_000, "declared demand equals the load sent");
         let documents = documents(&fleet, &shipped.policy).expect("documents");
         let mut back = tidegate_config::load_documents(documents).expect("loads").fleet;
         back.revision = fleet.revision;

@@ -1,8 +1,8 @@
-//! What a run has made outside itself: namespaces and processes, written down before use, so that the next run can
-//! remove what a killed one left behind.
+//! Records the namespaces and processes that a run creates, before they are used, so that the next run can clean up
+//! after a killed one.
 //!
-//! Owns the slot (a small number that keeps runs of one machine apart) and its file; refuses to touch anything that is
-//! not recorded there.
+//! Each run holds a slot, a small number that separates concurrent runs on one host. Only resources recorded in the
+//! slot's file are ever removed.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -13,19 +13,18 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// Runs that one machine can hold at once.
+/// Maximum number of concurrent runs on one host.
 const SLOTS: u8 = 16;
 
-/// A slot, held by a file lock that dies with the process.
+/// A slot, held by a file lock that is released when the process exits.
 #[derive(Debug)]
 pub(crate) struct Slot {
-    /// Which one.
     pub number: u8,
     file: Mutex<File>,
 }
 
 impl Slot {
-    /// Takes the first free slot under `dir` and removes what its last owner left.
+    /// Takes the first free slot under `dir` and cleans up after its previous owner.
     pub(crate) fn take(dir: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(dir)?;
         for number in 0..SLOTS {
@@ -43,7 +42,7 @@ impl Slot {
             file.seek(SeekFrom::Start(0))?;
             return Ok(Self { number, file: Mutex::new(file) });
         }
-        anyhow::bail!("all {SLOTS} slots in {} are taken by running stages", dir.display())
+        anyhow::bail!("all {SLOTS} slots in {} are in use by other runs", dir.display())
     }
     fn record(&self, line: &str) {
         let mut file = self.file.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -67,7 +66,7 @@ impl Slot {
 }
 
 impl Drop for Slot {
-    /// Also on panic: all that is on record goes.
+    /// Removes all recorded resources, including on panic.
     fn drop(&mut self) {
         let mut file = self.file.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let mut left = String::new();
@@ -78,7 +77,7 @@ impl Drop for Slot {
     }
 }
 
-/// Where slots live: shared by all runs of this user.
+/// Directory of slots, shared by all runs of this user.
 pub(crate) fn home() -> PathBuf {
     let shared = Path::new("/run/tidegate-stage");
     if nix::unistd::geteuid().is_root() {
@@ -94,7 +93,7 @@ fn remove(record: &str) {
         if let [kind, pid, start] = &line[..]
             && kind == "pid"
             && let Ok(pid) = pid.parse::<u32>()
-            // The number may belong to another program by now: its start time tells.
+            // The pid may have been reused, so compare start times.
             && start_time(pid).as_deref() == Some(start)
             && let Ok(raw) = i32::try_from(pid)
         {
@@ -132,10 +131,10 @@ fn remove_cgroup(path: &Path) {
     }
 }
 
-/// Field 22 of `/proc/PID/stat`: with the pid it names a process for good.
+/// Field 22 of `/proc/PID/stat`. Together with the pid it identifies a process uniquely.
 fn start_time(pid: u32) -> Option<String> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name in brackets may hold blanks.
+    // The parenthesised name may contain spaces.
     let (_, rest) = stat.rsplit_once(')')?;
     rest.split_whitespace().nth(19).map(str::to_owned)
 }

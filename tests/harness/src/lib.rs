@@ -1,7 +1,7 @@
-//! The stage: everything that Tidegate is shown and measured on, built from real processes.
+//! Test harness that runs Tidegate's demo, scenarios and benchmarks on real processes.
 //!
-//! Owns backends, load, faults, networks, raw files, the stories and the bench of failover. Refuses to be depended on
-//! by anything but tests and benches, and to decide anything about traffic.
+//! Provides backends, load generation, fault injection, networks and raw result files. Only tests and benchmarks may
+//! depend on this crate, and it makes no routing decisions.
 
 mod args;
 mod backend;
@@ -39,12 +39,12 @@ mod topology;
 
 pub use args::main;
 
-/// The one TLS provider; a second call changes nothing.
+/// Installs the TLS crypto provider. Idempotent.
 pub(crate) fn install_crypto() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
-/// So many random bytes, in hex.
+/// Returns `bytes` random bytes, hex-encoded.
 pub(crate) fn random_hex(bytes: usize) -> String {
     (0..bytes).map(|_| format!("{:02x}", rand::random::<u8>())).collect()
 }
@@ -54,7 +54,7 @@ pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
     ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// Whether a test must fail where a real part is missing.
+/// Whether tests must fail rather than skip when a real dependency is missing.
 pub(crate) fn real_parts_required() -> bool {
     std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required")
 }

@@ -1,7 +1,7 @@
-//! The load generator: an open loop with fixed arrival times, as many clients as there are proxies, in one process.
+//! Open-loop load generator with fixed arrival times and one client per proxy.
 //!
-//! Owns sending and how an answer counts; refuses to slow down when answers are late (a closed loop would hide an
-//! outage) and to try again (the proxy's retries are what is measured).
+//! It never slows down for late responses, because a closed loop would hide an outage. It never retries, because the
+//! proxy's retries are what is measured.
 
 use crate::backend::{CLASS_HEADER, ENDPOINT_HEADER, ID_HEADER, PROXY_HEADER};
 use crate::clock::now_ns;
@@ -23,40 +23,39 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// No answer by then is a failure.
+/// A request without a response by this time has failed.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Arrivals later than this by the generator's own doing are left out and said so.
+/// Requests that the generator itself is this late in sending are skipped and recorded as such.
 const STALL: Duration = Duration::from_millis(500);
 
-/// What the generator is told, as a JSON file.
+/// Configuration of the generator, passed as a JSON file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LoadSpec {
-    /// The proxies.
     pub proxies: Vec<Target>,
-    /// Where raw lines go.
+    /// Raw output file.
     pub raw: PathBuf,
 }
 
-/// One proxy and what is sent through it.
+/// A proxy and the load sent through it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Target {
     /// `envoy`, `edge`, `edge-us`, `anchor`.
     pub name: String,
-    /// Where it listens.
+    /// The proxy's listen address.
     pub address: SocketAddr,
     /// `Host` to send.
     pub host: String,
     /// Requests per second.
     pub rate: u64,
-    /// Classes.
+    /// Mix of classes.
     pub parts: Vec<Part>,
-    /// Class of the long stream. Empty: none is opened.
+    /// Class of the long-lived stream. If empty, no stream is opened.
     pub stream_class: String,
 }
 
 type Http = Client<HttpConnector, Full<Bytes>>;
 
-/// Sends until its standard input ends, obeying `rate NAME|all N` lines.
+/// Sends load until standard input closes. Accepts `rate NAME|all N` commands on it.
 pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
     let lines = Arc::new(Lines::append(&spec.raw)?);
     let mut paces = BTreeMap::new();
@@ -64,7 +63,7 @@ pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
     for (i, target) in spec.proxies.iter().enumerate() {
         let (pace, pace_rx) = watch::channel(target.rate);
         paces.insert(target.name.clone(), pace);
-        // Proxies are served out of step, so that they do not burst together.
+        // Stagger the proxies so that they do not burst together.
         let offset = Duration::from_micros(1_300 * i as u64);
         tasks.spawn(arrivals(target.clone(), offset, pace_rx, Arc::clone(&lines)));
         if !target.stream_class.is_empty() {
@@ -83,10 +82,10 @@ pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
             }
         }
     }
-    // Nothing new; what is under way is still worth its lines, the late failures most of all.
+    // Stop sending, but wait for requests in flight: late failures matter most.
     tasks.abort_all();
     let idle = || async { (Arc::strong_count(&lines) == 1).then_some(()) };
-    let _ = crate::process::until("the last answers", DEADLINE + Duration::from_millis(500), idle).await;
+    let _ = crate::process::until("the last responses", DEADLINE + Duration::from_millis(500), idle).await;
     Ok(())
 }
 
@@ -197,18 +196,18 @@ fn text(headers: &HeaderMap, name: &str) -> String {
     headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned()
 }
 
-/// Why a proxy refused by itself, in its own words.
+/// The reason that a proxy gave for rejecting the request itself.
 fn refusal(headers: &HeaderMap) -> String {
     let own = text(headers, "x-tidegate-refusal");
     if !own.is_empty() {
         return own;
     }
-    // What Envoy adds when EDS drop_overloads dropped the request.
+    // Envoy adds these headers when EDS drop_overloads drops a request.
     let names = ["x-envoy-drop-overload", "x-envoy-unconditional-drop-overload"];
     names.iter().find(|n| headers.contains_key(**n)).map_or_else(String::new, |n| (*n).to_owned())
 }
 
-/// How an answer counts. `refused`: this class is to be answered 451 where the proxy stands.
+/// Classifies a response. `refused` means that this proxy is expected to answer the class with 451.
 pub(crate) fn classify(status: u16, error: &str, refusal: &str, refused: bool) -> Outcome {
     match status {
         200..=299 if error.is_empty() => Outcome::Ok,
@@ -218,12 +217,12 @@ pub(crate) fn classify(status: u16, error: &str, refusal: &str, refused: bool) -
     }
 }
 
-/// A proxy may refuse for want of room or for want of any place; only the first is shedding.
+/// A proxy rejects requests when capacity is short or when no region is available. Only the first counts as shedding.
 fn is_shed(refusal: &str) -> bool {
     refusal.starts_with("x-envoy-") || refusal.contains("shed") || refusal.contains("overload")
 }
 
-/// One long stream, opened again a second after it ends.
+/// Holds one long-lived stream open, reopening it a second after it ends.
 async fn long_stream(target: Target, lines: Arc<Lines>) {
     let http = client();
     let mut number = 0_u64;

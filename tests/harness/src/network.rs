@@ -1,7 +1,5 @@
-//! Where things stand: a namespace per site, joined by a bridge or by a relay that makes links late, or loopback
-//! addresses where namespaces are refused.
-//!
-//! Owns addresses, namespaces and the rule that drops packets; refuses to know what runs in a site.
+//! Test networks: one namespace per site, joined by a bridge or by a relay that adds latency. Falls back to loopback
+//! addresses if namespaces are unavailable. Also installs the rules that drop packets.
 
 use crate::ledger::Slot;
 use crate::relay::{Delays, Relay, Wire};
@@ -11,21 +9,21 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// A namespace to be: its name (`aws`, or `aws/us-east-1` where links are late) and the last numbers of its addresses.
+/// A site's name (`aws`, or `aws/us-east-1` with emulated latency) and the last octets of its addresses.
 pub(crate) type Site = (String, Vec<u8>);
 
-/// How sites are to be joined.
+/// Interconnect between sites.
 #[derive(Debug)]
 pub(crate) enum Joined {
-    /// Not at all: loopback addresses.
+    /// Loopback addresses, without namespaces.
     Loopback,
-    /// By a bridge: nothing is late, nothing is lost.
+    /// A bridge, without added latency or loss.
     Bridge,
-    /// By a relay. Sites are numbered in their order; `loss_bps` of 10,000 UDP packets are lost.
+    /// A relay. Sites are indexed in order, and `loss_bps` is UDP packet loss in basis points.
     Relay { delays: Delays, loss_bps: u32, seed: u64 },
 }
 
-/// How sites are told apart.
+/// The network that a run uses.
 #[derive(Debug)]
 pub(crate) enum Network {
     /// `ip netns`, and veth pairs with a bridge in a namespace of its own, or TUN devices with a relay.
@@ -36,29 +34,29 @@ pub(crate) enum Network {
 }
 
 impl Network {
-    /// Builds namespaces for `sites` if the machine allows it, else answers loopback and why. Late links have no
-    /// stand-in: without root they are an error.
+    /// Creates namespaces for `sites`, or returns loopback and the reason if the host does not allow it. Link emulation
+    /// has no fallback and fails without root.
     pub(crate) fn open(slot: &Slot, sites: &[Site], joined: Joined) -> anyhow::Result<(Self, Option<String>)> {
         let number = slot.number;
         let root = nix::unistd::geteuid().is_root();
         let loopback = |why: String| Ok((Self::Loopback { slot: number }, Some(why)));
         let names = || sites.iter().map(|s| s.0.clone()).collect();
         match joined {
-            Joined::Loopback => loopback("asked for".to_owned()),
+            Joined::Loopback => loopback("as requested".to_owned()),
             Joined::Bridge if !root => loopback("namespaces need root".to_owned()),
             Joined::Bridge => match bridge(slot, sites) {
                 Ok(()) => Ok((Self::Namespaces { slot: number, sites: names(), relay: None }, None)),
                 Err(e) => loopback(e.to_string()),
             },
-            Joined::Relay { .. } if !root => anyhow::bail!("late or lossy links need namespaces, and these need root"),
+            Joined::Relay { .. } if !root => anyhow::bail!("emulating latency or loss needs namespaces, which need root"),
             Joined::Relay { delays, loss_bps, seed } => {
-                let relay = far(slot, sites, delays, seed).context("late links cannot be made")?;
+                let relay = far(slot, sites, delays, seed).context("cannot set up link emulation")?;
                 relay.set_loss(loss_bps);
                 Ok((Self::Namespaces { slot: number, sites: names(), relay: Some(relay) }, None))
             }
         }
     }
-    /// As the JSON says it.
+    /// Name used in JSON output.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Namespaces { relay: None, .. } => "namespaces",
@@ -66,27 +64,27 @@ impl Network {
             Self::Loopback { .. } => "loopback",
         }
     }
-    /// The relay, where links are late.
+    /// The relay, if links are emulated.
     pub(crate) fn relay(&self) -> Option<&Relay> {
         match self {
             Self::Namespaces { relay, .. } => relay.as_ref(),
             Self::Loopback { .. } => None,
         }
     }
-    /// The address with this last number.
+    /// The address with this last octet.
     pub(crate) fn address(&self, last: u8) -> Ipv4Addr {
         match self {
             Self::Namespaces { slot, .. } => outer(*slot, last),
             Self::Loopback { slot } => Ipv4Addr::new(127, 18, *slot, last),
         }
     }
-    /// Gives `site` the address. Nothing to do on loopback: all of 127/8 is there.
+    /// Assigns addresses to `site`. A no-op on loopback, where all of 127/8 is local.
     pub(crate) fn give(&self, site: &str, lasts: &[u8]) -> anyhow::Result<()> {
         let Self::Namespaces { slot, .. } = self else { return Ok(()) };
         let lines: Vec<String> = lasts.iter().map(|l| format!("addr add {}/24 dev eth0", self.address(*l))).collect();
         batch(Some(&namespace(*slot, site)), &lines)
     }
-    /// The words before a program's own that make it run at `site`.
+    /// Command prefix that runs a program in `site`.
     pub(crate) fn prefix(&self, site: &str) -> Vec<String> {
         match self {
             Self::Namespaces { slot, .. } => {
@@ -95,29 +93,28 @@ impl Network {
             Self::Loopback { .. } => Vec::new(),
         }
     }
-    /// Drops every packet that enters or leaves a site of `place`, or lets them pass again. What talks within a site
-    /// goes on; where each region is a site, a silent provider's regions do not hear each other either.
+    /// Starts or stops dropping all packets that enter or leave the sites of `place`. Traffic within a site is
+    /// unaffected. With one site per region, the provider's regions are also cut off from each other.
     pub(crate) fn drop_packets(&self, place: &str, on: bool) -> anyhow::Result<()> {
         self.treat(place, &["drop".to_owned()], on)
     }
-    /// Answers what goes between a site of `place` and any other with a reset, where one of these TCP ports is at either
-    /// end; or lets it pass again.
+    /// Starts or stops resetting TCP connections between the sites of `place` and other sites, if either end uses one
+    /// of `ports`.
     pub(crate) fn reset_connections(&self, place: &str, ports: &[u16], on: bool) -> anyhow::Result<()> {
         let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
         let reset = ["dport", "sport"].map(|end| format!("tcp {end} {{ {ports} }} reject with tcp reset"));
         self.treat(place, &reset, on)
     }
-    /// Drops what goes between a site of `place` and these addresses, and nothing else. [`Self::drop_packets`] lets all
-    /// pass again.
+    /// Drops only the packets between the sites of `place` and these addresses. Undo with [`Self::drop_packets`].
     pub(crate) fn drop_between(&self, place: &str, others: &[Ipv4Addr]) -> anyhow::Result<()> {
         let others = others.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
         let drop = ["saddr", "daddr"].map(|end| format!("ip {end} {{ {others} }} drop"));
         self.treat(place, &drop, true)
     }
-    /// How packets are treated that enter or leave a site of `place`: by nftables' own words, or as ever.
+    /// Installs or removes the nftables rules `how` for packets that enter or leave the sites of `place`.
     fn treat(&self, place: &str, how: &[String], on: bool) -> anyhow::Result<()> {
         let Self::Namespaces { slot, sites, .. } = self else {
-            anyhow::bail!("packets can neither be dropped nor refused on loopback")
+            anyhow::bail!("packets cannot be dropped or rejected on loopback")
         };
         let chain = |name: &str, hook: &str, way: &str| {
             let rules: String = how.iter().map(|rule| format!("{way} \"eth0\" {rule}\n")).collect();
@@ -138,7 +135,7 @@ impl Network {
     }
 }
 
-/// Whether `site` is `place` or a region of it.
+/// Whether `site` is `place` or one of its regions.
 pub(crate) fn stands_at(site: &str, place: &str) -> bool {
     site.strip_prefix(place).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -151,7 +148,7 @@ pub(crate) fn namespace(slot: u8, site: &str) -> String {
     format!("tg{slot}-{}", site.replace('/', "-"))
 }
 
-/// Makes the namespace of a site; it is on record before it is there.
+/// Creates a site's namespace, recording it for cleanup first.
 fn space(slot: &Slot, site: &str) -> anyhow::Result<String> {
     let own = namespace(slot.number, site);
     slot.namespace(&own);
@@ -166,7 +163,7 @@ fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
     for (i, (site, _)) in sites.iter().enumerate() {
         join_bridge(slot, site, &format!("port{i}"))?;
     }
-    // The stage itself, and a person with a terminal, look in from here.
+    // Interface through which the harness and the user's terminal reach the network.
     let here = format!("tg{n}-host");
     slot.link(&here);
     batch(
@@ -214,10 +211,10 @@ pub(crate) fn route_pod_range(slot: &Slot) -> anyhow::Result<Ipv4Addr> {
     Ok(Ipv4Addr::new(198, 19, third, 1))
 }
 
-/// Last number of the stage's own address.
+/// Last octet of the harness's own address.
 const HOST: u8 = 1;
 
-/// The stage itself is the last site: nothing is late to it.
+/// Builds a relayed network. The harness is the last site and has no added latency.
 fn far(slot: &Slot, sites: &[Site], delays: Delays, seed: u64) -> anyhow::Result<Relay> {
     let n = slot.number;
     let here = format!("tg{n}-host");
@@ -227,7 +224,7 @@ fn far(slot: &Slot, sites: &[Site], delays: Delays, seed: u64) -> anyhow::Result
     };
     let mut wires: Vec<Wire> = sites.iter().enumerate().map(wire).collect();
     wires.push(Wire { device: here.clone(), addresses: vec![outer(n, HOST)] });
-    // The devices go with the descriptors that the relay holds.
+    // The devices disappear when the relay closes its descriptors.
     let relay = Relay::open(&wires, delays, seed)?;
     for ((site, _), wire) in sites.iter().zip(&wires) {
         let own = space(slot, site)?;

@@ -1,5 +1,5 @@
-//! Plays stories on a running cast: does each step, writes the marks, tells a person. Owns acting and waiting; refuses
-//! to count requests: `summary` does, from the raw files.
+//! Runs scenarios on a deployment: executes each step, writes marks and narrates. Requests are counted separately by
+//! `summary`, from the raw files.
 
 mod ailing;
 mod control;
@@ -29,35 +29,35 @@ use std::time::{Duration, Instant};
 /// Longer than the fleet's settle time of 10 s.
 const SETTLED: Duration = Duration::from_secs(12);
 
-/// A stage on which stories are played one after the other.
+/// Runs scenarios one after another on a deployment.
 #[derive(Debug)]
 pub(crate) struct Player<'a> {
-    /// Of a scenario with Kubernetes.
+    /// Clusters of a Kubernetes scenario.
     pub clusters: Vec<crate::kubernetes::Cluster>,
     pub cast: Cast,
-    /// Of a story with prices.
+    /// Fixtures of a cost scenario.
     pub props: Option<crate::priced::Props>,
     marks: Lines,
     timeline: &'a Timeline,
-    /// Name of the story that is on, with its control suffix.
+    /// Name of the current scenario, including the suffix of a control run.
     story: String,
     zero_ns: u64,
-    /// What fails now.
+    /// Active faults.
     failing: Vec<(Fault, String)>,
-    /// What was killed and not started again.
+    /// Processes that were killed and not yet restarted.
     killed: Vec<String>,
-    /// Splits at the very start.
+    /// Splits at the start of the run.
     original: Vec<Split>,
     before: Vec<Split>,
-    /// Some weight was seen to differ from `before` while nothing was to move.
+    /// A weight differed from `before` at a time when none should move.
     moved: bool,
-    /// The configuration that the server holds is not the original one.
+    /// The server's configuration differs from the original.
     changed_config: bool,
     demand_per_cent: u64,
-    /// Generation that stood when the server was killed.
+    /// The generation that was current when the server was killed.
     last_generation: u64,
     http: reqwest::Client,
-    /// Writes down a region's weight, while a story looks at one.
+    /// Task that records a region's weight while a scenario watches it.
     scales: Option<tokio::task::AbortHandle>,
 }
 
@@ -93,7 +93,7 @@ impl<'a> Player<'a> {
     fn mark_at(&self, t_ns: u64, what: MarkKind) {
         self.marks.write(&Mark { t_ns, story: self.story.clone(), what });
     }
-    /// Something that must be so; the summary takes it from the marks.
+    /// Records an assertion as a mark, for the summary to pick up.
     pub(crate) fn claim(&self, text: &str, held: bool) {
         self.timeline.say(if held { Icon::Held } else { Icon::Broken }, text);
         self.mark(MarkKind::Claim { text: text.to_owned(), held });
@@ -102,10 +102,11 @@ impl<'a> Player<'a> {
         self.timeline.say(icon, text);
     }
 
-    /// Plays one story to its end. A step that cannot be done ends the story and is told; the next one is played.
+    /// Runs one scenario. A failed step is reported and ends this scenario only.
     pub(crate) async fn play(&mut self, story: &Story) {
         let whole = if story.name == "recovery" { Ok(()) } else { self.make_whole().await };
-        // A voluntary step waits for what moved before it: the end of the last story's ramp would be counted against this one.
+        // Voluntary moves wait for earlier ones, so the tail of the previous scenario's ramp would count against this
+        // one.
         let wants_calm = |s: &Step| matches!(s, Step::Ail(..) | Step::Apply { .. });
         let whole = match whole {
             Ok(()) if story.steps.iter().any(wants_calm) => self.settled(Duration::from_secs(120)).await,
@@ -119,7 +120,7 @@ impl<'a> Player<'a> {
             self.claim(&fault, false);
         }
         if let Some(why) = self.cannot(story) {
-            self.say(Icon::Note, &format!("not played: {why}"));
+            self.say(Icon::Note, &format!("skipped: {why}"));
             self.mark(MarkKind::Skipped { why });
             self.mark(MarkKind::End);
             return;
@@ -144,24 +145,24 @@ impl<'a> Player<'a> {
         if holed && self.cast.network.name() == "loopback" {
             return Some("packets cannot be dropped on loopback".to_owned());
         }
-        // There a server and a store that err answer with resets.
+        // In this mode a failing server and store respond with TCP resets.
         let errs = story.steps.iter().any(|s| matches!(s, Step::Fault(Fault::Erring, _)));
         if errs && story.control() == ControlPlane::EachProvider && self.cast.network.name() == "loopback" {
             return Some("connections cannot be reset on loopback".to_owned());
         }
         if story.name == "recovery" && self.failing.is_empty() {
-            return Some("nothing has failed: play an outage before it".to_owned());
+            return Some("nothing has failed: run an outage scenario first".to_owned());
         }
         let steered = self.cast.proxies().iter().filter(|p| p.name != ANCHOR).count();
         if story.steps.iter().any(|s| matches!(s, Step::Apply { .. })) && steered < 2 {
-            return Some("one proxy alone cannot show that no other is told".to_owned());
+            return Some("two proxies are needed to show that only one gets the configuration".to_owned());
         }
         None
     }
 
-    /// Every decision of the run again, by the server's own record: the bytes must be the same.
+    /// Replays every decision from the server's record and checks that the output is byte-identical.
     ///
-    /// Told under the name of the last story, so that it breaks that one.
+    /// The result is attributed to the last scenario, so a mismatch fails that one.
     pub(crate) async fn replay_all(&mut self) {
         self.story = main_of(&self.story).to_owned();
         let all = match self.cast.server.decisions().await {
@@ -177,31 +178,31 @@ impl<'a> Player<'a> {
             }
         }
         if other.is_empty() {
-            self.claim(&format!("{same} decisions, replayed from their record, give the same bytes"), same > 0);
+            self.claim(&format!("replaying {same} recorded decisions gives identical bytes"), same > 0);
         } else {
             self.claim(&format!("replay differs for: {}", other.join(", ")), false);
         }
     }
 
-    /// Ends the clusters and the cast.
+    /// Stops the deployment and the clusters.
     pub(crate) async fn close(self) {
-        // Pods answer until the load has ended.
+        // Keep the pods serving until the load has stopped.
         let Self { clusters, cast, .. } = self;
         cast.close().await;
         drop(clusters);
     }
 
-    /// Between stories: everything stands, and carries what it carried at the start.
+    /// Between scenarios, restores every process and waits for the original traffic split.
     pub(crate) async fn make_whole(&mut self) -> anyhow::Result<()> {
         let idle =
             self.failing.is_empty() && self.killed.is_empty() && !self.changed_config && self.demand_per_cent == 100;
-        // What an earlier story did not get back is this one's to wait for, and to be told of.
+        // If an earlier scenario did not restore the split, wait for it here and report any failure.
         if idle && (self.original.is_empty() || covers(&self.splits().await, &self.original)) {
             return Ok(());
         }
         "between".clone_into(&mut self.story);
         self.timeline.zero(now_ns());
-        self.say(Icon::Act, "putting everything back");
+        self.say(Icon::Act, "restoring the initial state");
         self.repair().await?;
         if self.demand_per_cent != 100 {
             self.demand(100).await?;
@@ -231,7 +232,7 @@ impl<'a> Player<'a> {
             Step::Repair => self.repair().await?,
             Step::SharesBack(bound) => {
                 let back = self.shares_back(*bound).await;
-                self.claim("every place carries its part again", back.is_ok());
+                self.claim("every region carries its share again", back.is_ok());
             }
             Step::Drain(place) => self.drain(place).await?,
             Step::DrainDone(place, bound) => self.drain_done(place, *bound).await?,
@@ -250,8 +251,8 @@ impl<'a> Player<'a> {
                 let left = |r: &&crate::topology::Region| r.provider != *provider;
                 let room: u64 = self.cast.topology.regions.iter().filter(left).map(|r| r.safe_milli_rps).sum();
                 let declared: u64 = self.cast.fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
-                // A little over all that is left: the high classes may not go everywhere, so that much more would not leave
-                // room for them either, and then it is they that would have to be shed.
+                // Exceed the remaining capacity only slightly. High-priority classes cannot go everywhere, so a larger
+                // excess would shed them too.
                 self.demand((room * 102).div_ceil(declared.max(1))).await?;
             }
             Step::Pause(time) => self.pause(*time).await,
@@ -275,27 +276,27 @@ impl<'a> Player<'a> {
                 let what = format!("{region} serves {class}");
                 let found =
                     until(&what, *bound, || async { (self.share(class, region).await > 0).then_some(()) }).await;
-                self.claim(&format!("without the rule {what}: the counter is put to the test"), found.is_ok());
+                self.claim(&format!("without the rule, {what}, which exercises the counter"), found.is_ok());
             }
             Step::Carries { class, region, something } => self.carries(class, region, *something).await,
         }
         Ok(())
     }
 
-    /// The story's clock starts though nothing fails.
+    /// Starts the scenario's clock without injecting a fault.
     fn act(&mut self, text: &str) {
         self.start_clock();
         self.say(Icon::Act, text);
         self.mark_at(self.zero_ns, MarkKind::Fault { providers: Vec::new() });
     }
 
-    /// Goes on under load, and looks several times a second whether a weight has moved.
+    /// Keeps the load running, and checks several times a second whether a weight has moved.
     async fn watch(&mut self, time: Duration) {
         let end = tokio::time::Instant::now() + time;
         let mut ticks = tokio::time::interval(Duration::from_millis(250));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while tokio::time::timeout_at(end, ticks.tick()).await.is_ok() {
-            // While the server is dead it says nothing, and nothing moves.
+            // While the server is down there is no response, and nothing moves.
             if let Ok(Ok((_, now))) = tokio::time::timeout_at(end, self.cast.server.splits()).await {
                 self.moved |= now != self.before;
             }
@@ -311,7 +312,7 @@ impl<'a> Player<'a> {
         self.cast.server.splits().await.map(|(_, s)| s).unwrap_or_default()
     }
 
-    /// Until every place has at least nine tenths of its first share.
+    /// Waits until every region has at least 90% of its original share.
     async fn shares_back(&mut self, bound: Duration) -> anyhow::Result<()> {
         let (original, server) = (self.original.clone(), self.cast.server.clone());
         let mut last: Vec<Split> = Vec::new();
@@ -332,7 +333,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Until no plan has followed another for a settle time and a little.
+    /// Waits until the plan has been unchanged for slightly longer than the settle time.
     async fn settled(&self, bound: Duration) -> anyhow::Result<()> {
         let (server, began) = (self.cast.server.clone(), Instant::now());
         let (mut last, mut since) = (0, began);
@@ -342,7 +343,7 @@ impl<'a> Player<'a> {
             {
                 (last, since) = (generation, Instant::now());
             }
-            anyhow::ensure!(began.elapsed() < bound, "plans go on following each other after {} s", bound.as_secs());
+            anyhow::ensure!(began.elapsed() < bound, "the plan is still changing after {} s", bound.as_secs());
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Ok(())
@@ -364,19 +365,19 @@ impl<'a> Player<'a> {
     async fn carries(&self, class: &str, region: &str, something: bool) {
         let share = self.share(class, region).await;
         let text =
-            if something { format!("{region} serves {class}") } else { format!("{region} serves nothing of {class}") };
+            if something { format!("{region} serves {class}") } else { format!("{region} serves no {class} traffic") };
         self.claim(&text, (share > 0) == something);
     }
 }
 
-/// The story that a control run belongs to, or the story itself.
+/// Strips the control run suffix from a scenario name.
 fn main_of(story: &str) -> &str {
     story.strip_suffix(CONTROL).unwrap_or(story)
 }
 
-/// What to hold against a story that begins on a stage which was not put back.
+/// The violation to report if the deployment was not restored before a scenario.
 fn not_restored(whole: &anyhow::Result<()>) -> Option<String> {
-    whole.as_ref().err().map(|e| format!("the stage was not back to normal when it began: {e:#}"))
+    whole.as_ref().err().map(|e| format!("the deployment was not back to normal when the scenario began: {e:#}"))
 }
 
 fn provider_of(region: &str) -> &str {

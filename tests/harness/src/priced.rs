@@ -1,6 +1,7 @@
-//! The stories of money, each on a cast of its own: the priced example, and a fake of the providers' feeds that the server polls.
+//! The cost scenarios. Each runs on its own deployment of the priced example, with fake provider feeds that the server
+//! polls.
 //!
-//! Owns their plots and what they stand on. They play on loopback, where alone a feed's key may travel in plain text.
+//! They run on loopback, the only network on which a feed's key may be sent in plaintext.
 
 use crate::cast::{Cast, Options};
 use crate::databases::{Cell, Ground, Load, Plan, Region};
@@ -19,18 +20,18 @@ use tidegate_feeds::{Kind, fake::FakeFeeds};
 pub(crate) const SPIKE: &str = "price-spike";
 pub(crate) const STORM: &str = "eviction-storm";
 pub(crate) const PAYROLL: &str = "payroll";
-/// Each is also the folder of its raw files, under the run's.
+/// Each name is also the run's subdirectory for that scenario's raw files.
 pub(crate) const NAMES: [&str; 4] = [SPIKE, STORM, PAYROLL, PAYROLL_KUBERNETES];
 
-/// The class that is followed on screen, and the pool that carries most of it at first.
+/// The class shown on screen, and the pool that initially carries most of it.
 pub(crate) const CLASS: &str = "payroll/eu";
 pub(crate) const POOL: &str = "azure/westeurope";
 pub(crate) const BELGIUM: &str = "gcp/europe-west1";
-/// Of the database; the first holds its primary, and dies.
+/// Regions of the database members. The first hosts the primary and fails.
 pub(crate) const AMERICA: [&str; 3] = ["aws/us-east-1", "gcp/us-east4", "azure/eastus"];
-/// Requests per second and proxy. What a move saves, and when a pool is full, is laid out for it.
+/// Requests per second per proxy. The scenarios' savings and capacity thresholds are tuned to this rate.
 const RATE: u64 = 100;
-/// Cents of a spot machine's hour. Made up.
+/// Made-up spot prices, in cents per instance-hour.
 const SPOT: [(&str, u64); 8] = [
     ("aws/ap-southeast-1", 17),
     ("aws/eu-central-1", 15),
@@ -42,33 +43,33 @@ const SPOT: [(&str, u64); 8] = [
     ("gcp/us-east4", 14),
 ];
 
-/// What only these stories do.
+/// A step specific to cost scenarios.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// Every pool has fresh figures.
+    /// Waits until every pool has fresh data.
     Priced,
-    /// Azure's spot prices are so many times the usual.
+    /// Sets Azure's spot prices to this multiple of normal.
     Azure(u64),
-    /// [`CLASS`] has left [`POOL`].
+    /// Waits until [`CLASS`] has left [`POOL`].
     Left,
-    /// What `tidegate` prints for these words.
+    /// Runs `tidegate` with these arguments and prints its output.
     Show(&'static str),
-    /// Machines of [`POOL`] get notice at these seconds, and are killed when it is over.
+    /// Sends eviction notices to instances of [`POOL`] at these seconds, and kills each when its notice expires.
     Storm(&'static [u64]),
-    /// Everything in the first region of [`AMERICA`] is killed, and traffic leaves it.
+    /// Kills everything in the first region of [`AMERICA`] and waits for traffic to leave.
     RegionDies,
-    /// Another member of the database takes writes.
+    /// Waits until another database member accepts writes.
     Promoted,
-    /// The decision that answered the outage is explained and replayed.
+    /// Explains and replays the decision that responded to the outage.
     Explained,
 }
 
-/// What stands beside the cast.
+/// Fixtures that run alongside the deployment.
 #[derive(Debug)]
 pub(crate) struct Props {
     pub feeds: FakeFeeds,
     pub database: Option<(Load, Cell)>,
-    /// The decision that answered the outage.
+    /// Id of the decision that responded to the outage.
     pub decision: u64,
 }
 
@@ -77,10 +78,10 @@ fn story(name: &'static str) -> Story {
     let watch = |seconds| Step::Watch(Duration::from_secs(seconds));
     let (headline, steps) = match name {
         SPIKE => (
-            "Azure's spot price triples: nothing forbidden, nothing hasty, then one move that pays",
+            "Azure's spot price triples: no forbidden or premature move, then one move that pays off",
             vec![
                 Money(Turn::Show("cost feeds")),
-                Act("first a spike of ten minutes"),
+                Act("first, a ten-minute spike"),
                 Money(Turn::Azure(3)),
                 watch(10),
                 Money(Turn::Azure(1)),
@@ -98,10 +99,10 @@ fn story(name: &'static str) -> Story {
             ],
         ),
         STORM => (
-            "Azure takes 6 of a pool's 10 spot machines away, each with 30 s of notice: nobody notices",
+            "Azure evicts 6 of a pool's 10 spot instances, each with 30 s of notice: no request fails",
             vec![
                 watch(3),
-                Act("the storm begins"),
+                Act("the evictions begin"),
                 Money(Turn::Storm(&[0, 0, 10, 20, 20, 20])),
                 watch(12),
                 After,
@@ -129,15 +130,15 @@ fn story(name: &'static str) -> Story {
     Story { name, headline, short: false, steps: [vec![Money(Turn::Priced), Before, watch(3)], steps].concat() }
 }
 
-/// Plays one of [`NAMES`], and leaves its cast standing.
+/// Runs one of [`NAMES`] and leaves its deployment running.
 pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a Timeline) -> Result<Player<'a>> {
-    timeline.title("Tidegate", "real proxies, real load; the providers' feeds are fakes, and their prices made up");
+    timeline.title("Tidegate", "real proxies, real load; the provider feeds are fakes with made-up prices");
     let (feeds, runs) = (FakeFeeds::start().await?, usual.runs.join(name));
     let mut shipped = fleet(name)?;
     shipped.server_flags.push(format!("--signals={}", stock(&feeds, &shipped.fleet, &runs.join("feeds"))?));
     let mut cell = None;
     if has_database(name) {
-        ensure!(Cell::is_possible(), "`{name}` takes PostgreSQL and etcd: run `cargo xtask setup`");
+        ensure!(Cell::is_possible(), "`{name}` needs PostgreSQL and etcd: run `cargo xtask setup`");
         let (regions, class) = match name {
             PAYROLL => (AMERICA.map(|name| Region { name, jurisdiction: "US" }), "payroll/us-ca"),
             _ => (payroll::DATABASE_REGIONS, "payroll/us"),
@@ -145,12 +146,12 @@ pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a 
         let plan = Plan { regions: regions.to_vec(), ..Plan::default() };
         let made = cell.insert(Cell::undriven(Ground::on_loopback()?, &plan, class).await?);
         shipped.server_flags.extend(made.driving_flags());
-        timeline.say(Icon::Note, "Belgium's $0 and 0 g are declared: from a feed, they would be refused as absurd");
+        timeline.say(Icon::Note, "Belgium's $0 and 0 g are set in the configuration; a feed reporting them would be rejected as implausible");
     }
     if name != STORM {
         timeline.say(
             Icon::Note,
-            "ONE MINUTE STANDS FOR ONE HOUR: a second here is a minute of prices, and minimum residency is 30 s",
+            "ONE MINUTE SIMULATES ONE HOUR: each second is a minute of prices, and the dwell time is 30 s",
         );
     }
     let servers = ControlPlane::Alone;
@@ -164,12 +165,12 @@ pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a 
         cast.start_watchers(POOL, |machine| feeds.notices_url(Kind::AzureNotices, machine)).await?;
         timeline.say(
             Icon::Note,
-            "time is real; the watcher of notices runs for each machine of the pool, with a token of its own",
+            "this scenario runs in real time; each instance of the pool runs a notice watcher with its own token",
         );
     }
     if let Some(cell) = &mut cell {
         cell.driven_by(cast.server.clone()).await?;
-        timeline.say(Icon::Seen, &format!("a PostgreSQL primary takes writes in {}, with two standbys", AMERICA[0]));
+        timeline.say(Icon::Seen, &format!("a PostgreSQL primary accepts writes in {}, with two standbys", AMERICA[0]));
     }
     cast.write_facts(&[name])?;
     let mut player = Player::new(cast, timeline).await?;
@@ -185,7 +186,8 @@ pub(crate) fn has_database(name: &str) -> bool {
     [PAYROLL, PAYROLL_KUBERNETES].contains(&name)
 }
 
-/// The priced example, begun where it is cheapest. But for [`PAYROLL`], only [`CLASS`] is weighed.
+/// The priced example, starting from its cheapest placement. Except in [`PAYROLL`], cost is evaluated only for
+/// [`CLASS`].
 fn fleet(name: &str) -> Result<Shipped> {
     let (mut shipped, prices) = match name {
         PAYROLL_KUBERNETES => (payroll::fleet()?, payroll::PRICES),
@@ -194,7 +196,7 @@ fn fleet(name: &str) -> Result<Shipped> {
     let kept = |document: &&str| has_database(name) || !document.contains("kind: Workload") || document.contains(CLASS);
     let mut prices = prices.split_inclusive("---\n").filter(kept).collect::<String>();
     let mut edit = |from: &str, to: &str| {
-        ensure!(prices.contains(from), "the priced example has no `{from}` any more");
+        ensure!(prices.contains(from), "the priced example no longer contains `{from}`");
         prices = prices.replacen(from, to, 1);
         Ok(())
     };
@@ -224,7 +226,7 @@ fn fleet(name: &str) -> Result<Shipped> {
     shipped.with_file("prices.yaml", prices)
 }
 
-/// Gives the fake its figures, and the server's file that points to it.
+/// Loads prices into the fake feeds and writes the server's feed settings. Returns the path of that file.
 fn stock(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
     for pool in fleet.economics.iter().flat_map(|economics| &economics.pools) {
         let region = fleet.regions[pool.region.at()].name.to_string();
@@ -246,7 +248,7 @@ fn stock(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
     Ok(feeds.write_settings(dir, &all, Millis(1_000), Millis(30_000))?.display().to_string())
 }
 
-/// Spot prices of `provider` become `times` the usual.
+/// Sets the spot prices of `provider` to `times` normal.
 pub(crate) fn set_spot(feeds: &FakeFeeds, provider: &str, times: u64) {
     for (region, cents) in SPOT.into_iter().filter(|spot| spot.0.starts_with(provider)) {
         feeds.set(region, Signal::Spot(PicoDollars::DOLLAR.part(cents * times, 100)));

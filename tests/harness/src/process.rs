@@ -1,6 +1,5 @@
-//! One running program: started with a log of its own, waited for by a condition, stopped by the pid that was started.
-//!
-//! Owns starting, signals and readiness; refuses names: no process is ever found by what it is called.
+//! Starts, signals and waits for child processes, each with its own log. Processes are always addressed by pid, never
+//! by name.
 
 use crate::ledger::Slot;
 use crate::network::{Network, on_path};
@@ -15,35 +14,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::process::{Child, ChildStdin, Command};
 
-/// How a program is started, kept so that it can be started again.
+/// Everything needed to start or restart a process.
 #[derive(Debug, Clone)]
 pub(crate) struct Recipe {
-    /// `backend aws/us-east-1`.
+    /// For example `backend aws/us-east-1`.
     pub name: String,
     /// Site on the network.
     pub place: String,
-    /// Program.
     pub program: PathBuf,
-    /// Its arguments.
     pub args: Vec<String>,
-    /// Its environment beside the stage's own.
+    /// Variables added to the harness's environment.
     pub env: Vec<(String, String)>,
-    /// Where its output goes, appended.
+    /// File that its output is appended to.
     pub log: PathBuf,
 }
 
-/// A running program. It is killed when this is dropped.
+/// A running process, killed on drop.
 #[derive(Debug)]
 pub struct Running {
-    /// How it was started.
     pub(crate) recipe: Recipe,
     child: Child,
-    /// Its standard input.
     pub(crate) stdin: Option<ChildStdin>,
 }
 
 impl Recipe {
-    /// Starts it. It is on record before this returns, and dies with the stage where `setpriv` is there to arrange it.
+    /// Starts the process and records it for cleanup. If `setpriv` is available, it is killed when the harness exits.
     pub(crate) fn start(&self, network: &Network, slot: &Arc<Slot>) -> anyhow::Result<Running> {
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let mut words: Vec<String> = Vec::new();
@@ -65,21 +60,22 @@ impl Recipe {
 }
 
 impl Running {
-    /// Its pid while it runs.
+    /// The pid, while the process runs.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.child.id()
     }
-    /// Whether it has ended by itself, with its status.
+    /// The exit status, if the process has exited.
     pub(crate) fn ended(&mut self) -> Option<String> {
         self.child.try_wait().ok().flatten().map(|s| s.to_string())
     }
-    /// Sends a signal; nothing where it has ended.
+    /// Sends a signal, unless the process has exited.
     pub fn signal(&self, signal: Signal) {
         if let Some(pid) = self.child.id().and_then(|p| i32::try_from(p).ok()) {
             let _ = kill(Pid::from_raw(pid), signal);
         }
     }
-    /// SIGSTOP, and waits a second at most until each of its threads stands: they run on until one has taken the signal.
+    /// Sends SIGSTOP and waits up to a second for all threads to stop. They keep running until one of them receives the
+    /// signal.
     pub(crate) fn freeze(&self) {
         self.signal(Signal::SIGSTOP);
         let Some(pid) = self.child.id() else { return };
@@ -92,24 +88,24 @@ impl Running {
             std::thread::yield_now();
         }
     }
-    /// Kills it and waits for its end.
+    /// Kills the process and waits for it to exit.
     pub async fn kill(&mut self) {
         self.signal(Signal::SIGCONT);
         self.signal(Signal::SIGKILL);
         let _ = tokio::time::timeout(Duration::from_secs(5), self.child.wait()).await;
     }
-    /// Waits for its own end, so long at most.
+    /// Waits up to `bound` for the process to exit.
     pub(crate) async fn gone(&mut self, bound: Duration) {
         let _ = tokio::time::timeout(bound, self.child.wait()).await;
     }
-    /// Asks it to end, kills it after `grace`.
+    /// Sends SIGTERM, then SIGKILL after `grace`.
     pub(crate) async fn end(&mut self, grace: Duration) {
         self.signal(Signal::SIGTERM);
         if tokio::time::timeout(grace, self.child.wait()).await.is_err() {
             self.kill().await;
         }
     }
-    /// The last lines of its log, for a person who asks why it ended.
+    /// The last lines of its log, for diagnostics.
     pub(crate) fn last_words(&self) -> String {
         last_lines(&self.recipe.log, 12)
     }
@@ -121,7 +117,7 @@ fn last_lines(path: &Path, n: usize) -> String {
     lines[lines.len().saturating_sub(n)..].join("\n")
 }
 
-/// Asks again and again, at most for `bound`, until `ask` answers something.
+/// Polls `ask` until it returns a value, for at most `bound`.
 pub(crate) async fn until<T, F, Fut>(what: &str, bound: Duration, mut ask: F) -> anyhow::Result<T>
 where
     F: FnMut() -> Fut,

@@ -1,4 +1,4 @@
-//! Command lines of the other programs, in one place. Owns their flags; refuses to know what they do.
+//! Builds the command lines of the other Tidegate programs.
 
 use crate::network::on_path;
 use crate::process::Recipe;
@@ -7,10 +7,10 @@ use crate::topology::{Proxy, ServerAt, Topology, Vantage};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Where programs and files of a run are.
+/// Locations of a run's programs and files.
 #[derive(Debug, Clone)]
 pub(crate) struct Paths {
-    /// Working directory of the run: short, for sockets have short names.
+    /// Working directory of the run. Kept short because socket paths have a length limit.
     pub work: PathBuf,
     /// Directory of the built programs.
     pub bin: PathBuf,
@@ -45,20 +45,20 @@ fn recipe(paths: &Paths, name: &str, place: &str, program: PathBuf, args: &[(&st
     }
 }
 
-/// Files of secrets, written once per run.
+/// Secret files, written once per run.
 #[derive(Debug, Clone)]
 pub(crate) struct Secrets {
-    /// Token of an operator, in clear.
+    /// An operator's token, in plaintext.
     pub token: String,
-    /// File that holds it, for people.
+    /// File containing that token, for use with the CLI.
     pub token_file: PathBuf,
-    /// The server's file of tokens.
+    /// The server's token file.
     pub tokens: PathBuf,
     /// Gossip keyring.
     pub keyring: PathBuf,
 }
 
-/// `xds-server`, with a store of its own or, where a `place` is named, on an etcd.
+/// `xds-server`, using the store `place` if given and a local store otherwise.
 pub(crate) fn server(paths: &Paths, secrets: &Secrets, at: &ServerAt, place: Option<String>) -> anyhow::Result<Recipe> {
     let args = [
         ("--config", paths.file("fleet").display().to_string()),
@@ -118,13 +118,13 @@ pub(crate) fn cluster_agent(
     Ok(recipe)
 }
 
-/// All servers, for a part that follows one of them.
+/// `--server` flags for all servers.
 fn servers(topology: &Topology) -> Vec<String> {
     let named = topology.servers.iter().flat_map(|s| ["--server".to_owned(), format!("http://{}", s.ads)]);
     named.chain(["--insecure-plaintext".to_owned()]).collect()
 }
 
-/// The words that write the steered Envoy's bootstrap.
+/// Arguments that generate the steered Envoy's bootstrap.
 pub(crate) fn bootstrap(topology: &Topology, proxy: &Proxy) -> Vec<String> {
     let mut words: Vec<String> = ["bootstrap", "envoy"].map(str::to_owned).to_vec();
     for (flag, value) in
@@ -137,8 +137,8 @@ pub(crate) fn bootstrap(topology: &Topology, proxy: &Proxy) -> Vec<String> {
     words
 }
 
-/// The words by which an operator sends the configuration in `dir`. Gaps are accepted, as in every reload of the stage:
-/// whoever plays says how much load there is, and so whether all of it outlives a cloud.
+/// Arguments that apply the configuration in `dir`. As in every harness reload, capacity gaps are accepted, because the
+/// user chooses the load and it may not survive the loss of a provider.
 pub(crate) fn apply(topology: &Topology, secrets: &Secrets, dir: &Path, reason: &str) -> Vec<String> {
     let mut words: Vec<String> = ["config", "apply"].map(str::to_owned).to_vec();
     words.push(dir.display().to_string());
@@ -161,14 +161,14 @@ pub(crate) fn secrets(paths: &Paths) -> anyhow::Result<Secrets> {
         token,
     };
     private(&secrets.token_file, &format!("{}\n", secrets.token))?;
-    // Subject, role, end (`-`: none), SHA-256 of the token.
+    // Subject, role, expiry (`-` for none), and SHA-256 of the token.
     let hash = crate::sha256_hex(secrets.token.as_bytes());
     private(&secrets.tokens, &format!("demo admin - {hash}\n"))?;
     private(&secrets.keyring, &format!("{}\n", crate::random_hex(32)))?;
     Ok(secrets)
 }
 
-/// Writes a file that only its owner reads.
+/// Writes a file readable only by its owner.
 pub(crate) fn private(path: &Path, text: &str) -> anyhow::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
@@ -177,10 +177,10 @@ pub(crate) fn private(path: &Path, text: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Counted when a try begins: nothing of it comes later.
+/// Incremented when an attempt starts, so nothing is counted late.
 const EDGE_TRIES: &str = "tidegate_edge_upstream_tries_total{";
 
-/// Tries per provider out of an edge's metrics.
+/// Parses attempts per provider from an edge's metrics.
 pub(crate) fn edge_tries(metrics: &str, topology: &Topology) -> BTreeMap<String, Count> {
     let mut sums: BTreeMap<String, Count> = topology.providers().into_iter().map(|p| (p, Count::default())).collect();
     for line in metrics.lines().filter(|l| l.starts_with(EDGE_TRIES)) {

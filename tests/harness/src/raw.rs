@@ -1,7 +1,6 @@
-//! The raw files of a run: one JSON line per fact, written by whoever saw it. `summary` reads nothing else.
+//! Line formats of a run's raw JSONL files, which are the only input to `summary`.
 //!
-//! Owns the line shapes and how they are written (one `write` per line, so that a killed process loses none that it
-//! has finished); refuses to judge.
+//! Each line is written with a single `write`, so a killed process loses no completed line.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -14,32 +13,30 @@ use std::sync::Mutex;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum BackendLine {
-    /// The process came up.
+    /// The process started.
     Started { t_ns: u64, region: String, jurisdiction: String, pid: u32 },
-    /// A request that was read to its end.
+    /// A request that was fully read.
     Request(Served),
-    /// Connections accepted so far at one endpoint, and health requests; a line a second where they changed.
+    /// Cumulative connections and health checks at one endpoint. Written at most once a second, on change.
     Accepted { t_ns: u64, endpoint: String, connections: u64, health: u64 },
 }
 
-/// One request as a backend saw it.
+/// A request as seen by a backend.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Served {
-    /// When its answer was decided.
+    /// Time at which the response was determined.
     pub t_ns: u64,
-    /// Which endpoint.
     pub endpoint: String,
-    /// Class as the request named it, or empty.
+    /// Class from the request header, or empty.
     pub class: String,
-    /// Method.
     pub method: String,
     /// `x-stage-id`, or empty.
     pub id: String,
-    /// Proxy whose client sent it.
+    /// Proxy that forwarded it.
     pub proxy: String,
-    /// Status that was answered.
+    /// Response status.
     pub status: u16,
-    /// The class may not be here.
+    /// The class is not permitted in this region.
     pub forbidden: bool,
 }
 
@@ -47,44 +44,39 @@ pub(crate) struct Served {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum LoadLine {
-    /// A request.
     Request(Sent),
-    /// A long stream ended.
+    /// A long-lived stream ended.
     Stream { proxy: String, t_start_ns: u64, t_end_ns: u64, bytes: u64, endpoint: String, end: String },
-    /// The generator itself stood still: so many arrivals were due and were left out.
+    /// The generator stalled and skipped `left_out` scheduled requests.
     Stalled { proxy: String, t_ns: u64, left_out: u64 },
 }
 
-/// One request as the generator saw it.
+/// A request as seen by the load generator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sent {
-    /// Through which proxy.
     pub proxy: String,
-    /// When it was due: latency counts from here.
+    /// Scheduled send time, from which latency is measured.
     pub t_sched_ns: u64,
-    /// When its answer was whole, or given up.
+    /// Time at which the response completed or timed out.
     pub t_done_ns: u64,
-    /// Class.
     pub class: String,
-    /// Method.
     pub method: String,
     /// Unique id.
     pub id: String,
-    /// Asked for the slow answer of 120 ms.
+    /// Requested the slow (120 ms) path.
     pub slow: bool,
-    /// Status, 0 where none came.
+    /// Response status, or 0 if there was no response.
     pub status: u16,
-    /// What went wrong where no answer came.
+    /// The error, if there was no complete response.
     pub error: String,
-    /// Why a proxy refused by itself: `x-tidegate-refusal`, or Envoy's overload headers.
+    /// The proxy's own reason for rejecting it: `x-tidegate-refusal`, or Envoy's overload headers.
     pub refusal: String,
     /// Endpoint that answered.
     pub endpoint: String,
-    /// How it counts.
     pub outcome: Outcome,
 }
 
-/// How a request counts.
+/// Classification of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
@@ -92,154 +84,143 @@ pub(crate) enum Outcome {
     Ok,
     /// Anything that a client would call a failure.
     Failed,
-    /// Refused on purpose for want of room.
+    /// Rejected deliberately for lack of capacity.
     Shed,
-    /// 451 for a class that may not be asked for where the proxy stands.
+    /// 451 for a class that is not permitted in the proxy's jurisdiction.
     Refused451,
 }
 
-/// A line of `marks.jsonl`: what the stage did and what it saw.
+/// A line of `marks.jsonl`: an action or observation of the harness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// When.
     pub t_ns: u64,
-    /// Story.
     pub story: String,
-    /// What.
     pub what: MarkKind,
 }
 
-/// What a mark says.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "mark", rename_all = "snake_case")]
 pub(crate) enum MarkKind {
-    /// The story begins.
+    /// The scenario begins.
     Begin,
-    /// The fault, or the act of a person, that the story measures from. `providers` are those that die.
+    /// The fault or operator action from which times are measured. `providers` lists those that fail.
     Fault { providers: Vec<String> },
-    /// How the providers die: `refused`, `hung`, `black-holed`, `erring`.
+    /// The failure mode: `refused`, `hung`, `black-holed` or `erring`.
     Way { way: String },
-    /// This region answers its data badly, its health path well.
+    /// This region fails data requests while passing health checks.
     Ailing { region: String },
-    /// The verdict on all that died stands.
+    /// Every failed provider has a down verdict.
     Verdict,
-    /// One proxy acknowledged the plan that answers the fault.
+    /// One proxy acknowledged the plan that responds to the fault.
     ProxyAcked { proxy: String },
-    /// Every subscriber acknowledged it.
+    /// Every subscriber acknowledged that plan.
     AllAcked { subscribers: u64 },
-    /// What died is back.
+    /// The fault was repaired.
     Repaired,
-    /// Over-limit is not judged from here on (all-down) or is again.
+    /// Turns the over-limit check off (for `all-down`) or back on.
     LimitsJudged { judged: bool },
-    /// A claim of the story, proved or not.
+    /// An assertion of the scenario and whether it held.
     Claim { text: String, held: bool },
-    /// The server was killed: from here on the data plane is without it.
+    /// The server was killed, leaving the data plane on its own.
     ServerKilled,
-    /// It answers again.
+    /// The server responds again.
     ServerBack,
-    /// Nothing is to be sent to this provider from here on: a person has drained it.
+    /// An operator has drained this provider, so it must receive no more traffic.
     Emptied { provider: String },
-    /// And from here on it may be sent something again.
+    /// The provider may receive traffic again.
     Refilling { provider: String },
-    /// An operator sends a configuration, for one edge to try first.
+    /// An operator applies a configuration through a canary.
     Applied,
     /// A feed's price rises.
     Spiked,
-    /// This machine's metadata service announces its end.
+    /// The instance's metadata service announces its eviction.
     Noticed { endpoint: String },
-    /// It is killed.
+    /// The instance is killed.
     Evicted { endpoint: String },
-    /// The story could not be played here.
+    /// The scenario cannot run on this host.
     Skipped { why: String },
-    /// The story is over.
+    /// The scenario is over.
     End,
 }
 
-/// A line of `proxies.jsonl`: what a proxy's own statistics say about tries at one provider's endpoints.
+/// A line of `proxies.jsonl`: a proxy's own count of upstream attempts to one provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tries {
-    /// When it was read.
+    /// Time of the reading.
     pub t_ns: u64,
-    /// Proxy.
     pub proxy: String,
-    /// Provider.
     pub provider: String,
-    /// Requests given to its endpoints plus connections that failed, since the proxy started. A connection that fails
-    /// is in here only when it has failed.
+    /// Requests plus failed connections since the proxy started. A connection is counted only once it has failed.
     pub tries: u64,
-    /// Requests given to its endpoints plus connections opened: whatever is begun is in here at once, some of it twice.
-    /// Stands still exactly when nothing reaches for the provider any more.
+    /// Requests plus opened connections. Every attempt is counted as it starts, some twice. This stops rising exactly
+    /// when the proxy stops contacting the provider.
     pub begun: u64,
 }
 
-/// A line of `server.jsonl`: what the server's operator API said. Times of verdicts and acknowledgements are taken from
-/// here, whatever the marks say.
+/// A line of `server.jsonl`: an observation from the operator API. Verdict and acknowledgement times come from this
+/// file, not from the marks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "said", rename_all = "snake_case")]
 pub(crate) enum ServerLine {
-    /// A verdict on a provider, as its event stream told it.
+    /// A verdict on a provider, from the event stream.
     Verdict { t_ns: u64, provider: String, down: bool },
-    /// The plan that stood, and the regions that it gives anything.
+    /// The current plan and the regions to which it sends traffic.
     Plan { t_ns: u64, generation: u64, carries: Vec<String> },
-    /// What a region was given, in basis points, all classes and client groups together, when that changed.
+    /// A region's new weight in basis points, summed over all classes and client groups.
     Weight { t_ns: u64, region: String, bps: u64 },
-    /// Proxies in step with the plan that stood, by name, and how many subscribers of all kinds were.
+    /// The proxies that are synced with the current plan, and the total number of synced subscribers.
     Edges { t_ns: u64, synced: Vec<String>, all: u64 },
-    /// A server drives from here on, as it told itself.
+    /// A server reported that it became leader.
     Drives { t_ns: u64, server: String, term: u64 },
-    /// The place of the etcd member that led, by the word of most members.
+    /// Location of the etcd leader, according to a majority of members.
     StoreLed { t_ns: u64, place: String },
-    /// A configuration that `edge` tries first came to this stage: `trying`, `watched`, `taken`, `rolled back`.
+    /// The rollout with canary `edge` reached this stage: `trying`, `watched`, `taken` or `rolled back`.
     Rollout { t_ns: u64, edge: String, stage: String },
-    /// What money said of a split, and what an hour of it cost, when either changed.
+    /// A split's cost decision and hourly cost, written when either changes.
     Ruled { t_ns: u64, class: String, group: Option<String>, hourly_micros: i64, ruling: tidegate_api::RulingLine },
 }
 
-/// A line of `names.jsonl`: whether a proxy knew the name that a configuration on its way gives the service. Only one
-/// that has this configuration does.
+/// A line of `names.jsonl`: whether a proxy recognised the domain added by the configuration being rolled out, and so
+/// has that configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Named {
-    /// When it had answered.
+    /// Time of the response.
     pub t_ns: u64,
-    /// Proxy.
     pub proxy: String,
-    /// By its answer.
+    /// Whether the proxy recognised the domain.
     pub knows: bool,
 }
 
-/// A line of `subscribers.jsonl`: one response as a synthetic subscriber got it.
+/// A line of `subscribers.jsonl`: one response received by a synthetic subscriber.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Received {
-    /// When.
     pub t_ns: u64,
-    /// Who.
     pub node: String,
     /// `CDS`, `EDS`, `LDS`.
     pub kind: String,
-    /// The generation that it was made from, where the response says so.
+    /// The plan generation it was built from, if the response includes one.
     pub generation: Option<u64>,
     /// The address of the server that sent it.
     #[serde(default)]
     pub server: String,
-    /// Resources in it.
+    /// Names of the resources it contains.
     pub resources: Vec<String>,
-    /// Their versions, in the same order: another version is another content.
+    /// Their versions, in the same order. A different version means different content.
     #[serde(default)]
     pub versions: Vec<String>,
-    /// Assignments in it without any endpoint.
+    /// Assignments that have no endpoints.
     pub empty: Vec<String>,
-    /// Resources taken away.
+    /// Names of removed resources.
     pub removed: Vec<String>,
 }
 
-/// A line of `traffic.jsonl`: what went over all connections of the synthetic subscribers since their start, in bytes.
+/// A line of `traffic.jsonl`: cumulative bytes over all synthetic subscribers' connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Traffic {
-    /// When.
     pub t_ns: u64,
-    /// From the servers.
+    /// Bytes received from the servers.
     pub read: u64,
-    /// To them.
+    /// Bytes sent to the servers.
     pub written: u64,
 }
 
@@ -261,7 +242,7 @@ impl Lines {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         Ok(Self { file: Mutex::new(file) })
     }
-    /// Writes one line. A full disk loses the line and says so on stderr: the run is then worth nothing.
+    /// Writes one line. If the disk is full, the line is lost and the error goes to stderr; the run is then invalid.
     pub(crate) fn write<T: Serialize>(&self, line: &T) {
         let Ok(mut text) = serde_json::to_vec(line) else { return };
         text.push(b'\n');
@@ -272,7 +253,7 @@ impl Lines {
     }
 }
 
-/// Reads all whole lines of a file; a last line cut short by a kill is left out, any other fault is an error.
+/// Reads all complete lines of a file. A last line truncated by a kill is ignored; any other parse failure is an error.
 pub(crate) fn read_lines<T: DeserializeOwned>(path: &Path) -> anyhow::Result<Vec<T>> {
     let mut reader = BufReader::new(File::open(path).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))?);
     let (mut out, mut text, mut number) = (Vec::new(), String::new(), 0_u64);

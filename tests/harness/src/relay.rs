@@ -1,9 +1,9 @@
-//! A network whose links are as late and as lossy as a matrix says: every packet between two sites goes through here.
+//! Emulates link latency and loss from a matrix. Every packet between two sites passes through a TUN device and a delay
+//! queue.
 //!
-//! Owns one TUN device per site, the queue in which packets wait for their time, and the loss. Refuses to look into a
-//! packet beyond its addresses and protocol: TCP, UDP, handshakes and acknowledgements are late alike, and no program
-//! knows of it. Loss takes UDP alone: a lost TCP segment would only be TCP's own waiting again. What two processes
-//! of one site say to each other does not pass here.
+//! Only addresses and protocol are inspected, so all packets are delayed equally and transparently. Loss applies only
+//! to UDP, because a lost TCP segment would just cause a retransmission delay. Traffic within a site does not pass
+//! through the relay.
 
 mod devices;
 mod matrix;

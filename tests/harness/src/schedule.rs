@@ -1,37 +1,34 @@
-//! When requests are due and what they are: fixed arrival times, fixed shares, nothing drawn.
-//!
-//! Owns the order of classes and kinds; refuses a clock: it answers "what is the n-th request, and how long after the
-//! start is it due".
+//! Deterministic request schedule: the class, method and send time of the n-th request. Uses no clock or randomness.
 
 use serde::{Deserialize, Serialize};
 
-/// A class and its part of the load.
+/// A class and its share of the load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Part {
     /// Value of the class header.
     pub class: String,
-    /// Part, in any unit.
+    /// Relative weight.
     pub part: u64,
-    /// Answered 451 where this proxy stands: asked all the same, and counted apart.
+    /// This proxy answers the class with 451. Such requests are still sent, and counted separately.
     pub refused: bool,
 }
 
-/// What the n-th request is.
+/// A scheduled request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Due {
-    /// Number.
+    /// Sequence number.
     pub number: u64,
-    /// Nanoseconds after the start of this pace.
+    /// Nanoseconds since the current rate took effect.
     pub after_ns: u64,
     /// Index of the class.
     pub class: usize,
     /// POST rather than GET.
     pub post: bool,
-    /// The slow answer.
+    /// Requests the slow path.
     pub slow: bool,
 }
 
-/// The requests of one proxy, one after the other. Smooth weighted order: each class as evenly as its part allows.
+/// One proxy's request sequence. Classes are interleaved by smooth weighted round robin.
 #[derive(Debug, Clone)]
 pub(crate) struct Schedule {
     parts: Vec<Part>,
@@ -48,7 +45,7 @@ impl Schedule {
         let n = parts.len();
         Self { parts, credit: vec![0; n], seen: vec![0; n], number: 0, since: 0, rate: rate.max(1) }
     }
-    /// Another pace from the next request on, counted from a new start.
+    /// Changes the rate from the next request on, and restarts the time origin.
     pub(crate) fn pace(&mut self, rate: u64) {
         self.rate = rate.max(1);
         self.since = 0;
@@ -56,11 +53,11 @@ impl Schedule {
     pub(crate) fn class(&self, due: &Due) -> &Part {
         &self.parts[due.class]
     }
-    /// When the next request is due, in nanoseconds after the start of this pace.
+    /// Due time of the next request, in nanoseconds since the current rate took effect.
     pub(crate) fn next_after_ns(&self) -> u64 {
         self.since * 1_000_000_000 / self.rate
     }
-    /// Leaves out all requests due before `after_ns`; answers how many.
+    /// Skips all requests due before `after_ns` and returns how many.
     pub(crate) fn skip_to(&mut self, after_ns: u64) -> u64 {
         let due = after_ns * self.rate / 1_000_000_000;
         let left_out = due.saturating_sub(self.since);
@@ -78,7 +75,7 @@ impl Schedule {
             }
         }
         self.credit[best] -= total;
-        // Kinds are counted per class, so that no class has only POSTs by a common rhythm.
+        // Count per class, so that the method pattern cannot align with the class pattern.
         let k = self.seen[best];
         self.seen[best] += 1;
         let due = Due {
@@ -117,7 +114,7 @@ mod tests {
             let slow = all.iter().filter(|d| d.class == class && d.slow).count();
             assert_eq!(slow, expected / 20);
         }
-        assert!(all.iter().all(|d| !(d.post && d.slow)), "a slow answer is a GET");
+        assert!(all.iter().all(|d| !(d.post && d.slow)), "slow requests are GETs");
     }
     #[test]
     fn a_stall_leaves_out_what_was_due_and_goes_on_in_rhythm() {
@@ -127,7 +124,7 @@ mod tests {
         }
         assert_eq!(s.skip_to(2_050_000_000), 400);
         assert_eq!(s.take().after_ns, 2_050_000_000);
-        assert_eq!(s.skip_to(1_000), 0, "never back");
+        assert_eq!(s.skip_to(1_000), 0, "never skips backwards");
     }
     #[test]
     fn a_new_pace_starts_at_zero() {

@@ -1,5 +1,4 @@
-//! What the stage asks of the server, in one place. Owns the adaptation of the operator API to the few questions that
-//! stories have; refuses to know more of it.
+//! A client for the parts of the operator API that scenarios use.
 
 use crate::clock::{monotonic_ns, now_ns};
 use crate::raw::{Lines, ServerLine};
@@ -18,22 +17,22 @@ use tidegate_api::{
     Workloads,
 };
 
-/// One class at one group.
+/// Traffic split of one class for one client group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Split {
-    /// `payroll/eu`.
+    /// For example `payroll/eu`.
     pub class: String,
     /// Client group.
     pub group: String,
     /// `routed`, `wrong-jurisdiction`, `no-place`.
     pub serving: String,
-    /// Shed part, basis points.
+    /// Share that is shed, in basis points.
     pub shed_bps: u64,
     /// Region → basis points.
     pub shares: BTreeMap<String, u64>,
 }
 
-/// The operator API: that of the only server, or of the one among several that is asked just now.
+/// Operator API client. With several servers, it queries the currently selected one.
 #[derive(Debug, Clone)]
 pub(crate) struct Server {
     bases: Arc<[String]>,
@@ -43,17 +42,17 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The first of `apis` is asked.
+    /// Selects the first of `apis`.
     pub(crate) fn new(apis: &[SocketAddr], token: &str) -> anyhow::Result<Self> {
         let http = reqwest::Client::builder().timeout(Duration::from_secs(5)).no_proxy().build()?;
         let bases = apis.iter().map(|api| format!("http://{api}")).collect();
         Ok(Self { bases, asked: Arc::default(), token: token.to_owned(), http })
     }
-    /// From now on everybody who holds this asks server `i`.
+    /// Selects server `i` for this client and all its clones.
     pub(crate) fn ask(&self, i: usize) {
         self.asked.store(i.min(self.bases.len().saturating_sub(1)), Ordering::Relaxed);
     }
-    /// One that asks server `i`, whatever is asked otherwise.
+    /// Returns an independent client for server `i`.
     pub(crate) fn at(&self, i: usize) -> Self {
         let one = Self { asked: Arc::default(), ..self.clone() };
         one.ask(i);
@@ -68,7 +67,7 @@ impl Server {
     }
     async fn post<B: Serialize + Sync, T: DeserializeOwned>(&self, path: &str, body: &B) -> anyhow::Result<T> {
         let request = self.http.post(format!("{}{path}", self.base())).bearer_auth(&self.token);
-        // A reload plans every contingency before it answers.
+        // A reload plans every contingency before it responds.
         read(path, request.json(body).timeout(Duration::from_secs(30)).send().await?).await
     }
     pub(crate) async fn status(&self) -> anyhow::Result<Status> {
@@ -96,13 +95,13 @@ impl Server {
         });
         Ok((all.generation, splits.collect()))
     }
-    /// Providers with a standing verdict of Down.
+    /// Providers whose current verdict is Down.
     pub(crate) async fn providers_down(&self) -> anyhow::Result<Vec<String>> {
         let all: Verdicts = self.get("/v1/verdicts").await?;
         let down = all.verdicts.into_iter().filter(|v| v.kind == "provider" && v.health == "down");
         Ok(down.map(|v| v.name).collect())
     }
-    /// How many of the endpoints are Down.
+    /// Number of endpoints that are Down.
     pub(crate) async fn endpoints_down(&self) -> anyhow::Result<usize> {
         let all: Verdicts = self.get("/v1/verdicts").await?;
         Ok(all.verdicts.iter().filter(|v| v.kind == "endpoint" && v.health == "down").count())
@@ -126,17 +125,17 @@ impl Server {
             RestoreRequest { place: place.to_owned(), service: None, reason: reason.to_owned(), dry_run: false };
         self.post("/v1/restores", &request).await
     }
-    /// Hands in a whole configuration.
+    /// Submits a complete configuration.
     pub(crate) async fn reload(&self, documents: Vec<Document>, reason: &str) -> anyhow::Result<Done> {
         let request =
             ReloadRequest { documents, yes_remove: false, accept_gap: true, dry_run: false, reason: reason.to_owned() };
         self.post("/v1/config/reload", &request).await
     }
-    /// The newest configuration that was sent, and where it stands.
+    /// The most recent rollout.
     pub(crate) async fn rollout(&self) -> anyhow::Result<Option<RolloutLine>> {
         Ok(self.get::<Rollouts>("/v1/config/rollouts").await?.rollouts.pop())
     }
-    /// Every decision on record, page by page.
+    /// Fetches all pages of recorded decisions.
     pub(crate) async fn decisions(&self) -> anyhow::Result<Vec<DecisionDetail>> {
         #[derive(serde::Deserialize)]
         struct Page {
@@ -156,9 +155,9 @@ impl Server {
     pub(crate) async fn replay(&self, id: u64) -> anyhow::Result<Replay> {
         self.post(&format!("/v1/decisions/{id}/replay"), &serde_json::json!({})).await
     }
-    /// Follows the events for ever; goes on where it was after a break.
+    /// Follows the event stream forever, resuming after a disconnect.
     pub(crate) async fn follow(self, feed: Arc<Feed>) {
-        // The event stream stays open: no time-out on the whole of it.
+        // No overall timeout, because the stream stays open.
         let Ok(http) = reqwest::Client::builder().no_proxy().build() else { return };
         let mut next = 0_u64;
         loop {
@@ -191,18 +190,18 @@ async fn read<T: DeserializeOwned>(path: &str, answer: reqwest::Response) -> any
     serde_json::from_slice(&body).map_err(|e| anyhow::anyhow!("{path}: {e}"))
 }
 
-/// Events as they came, each with the stage's own time.
+/// Server events in arrival order, timestamped on the harness clock.
 #[derive(Debug)]
 pub(crate) struct Feed {
     events: Mutex<Vec<(u64, EventLine)>>,
     lines: Lines,
     providers: Vec<String>,
-    /// What several servers tell is told once: sequence and words.
+    /// Sequence numbers and texts already seen, to deduplicate events from several servers.
     told: Mutex<BTreeMap<u64, String>>,
 }
 
 impl Feed {
-    /// Writes what it hears of `providers` to `path`, and what is asked of the server beside it.
+    /// Creates a log that writes verdicts on `providers` and other API observations to `path`.
     pub(crate) fn to(path: &Path, providers: Vec<String>) -> std::io::Result<Self> {
         Ok(Self { events: Mutex::default(), lines: Lines::append(path)?, providers, told: Mutex::default() })
     }
@@ -216,7 +215,7 @@ impl Feed {
             return;
         }
         drop(told);
-        // The server's stamp is nearer to the truth than the arrival here, if it is of this boot.
+        // The server's timestamp is more accurate than the arrival time, provided it is from this boot.
         let stamped = event.mono_ns.saturating_add(arrived.saturating_sub(monotonic_ns()));
         let at = if arrived.abs_diff(stamped) < 2_000_000_000 { stamped.min(arrived) } else { arrived };
         let named = event.about.strip_prefix("provider ").unwrap_or(&event.about);
@@ -229,28 +228,28 @@ impl Feed {
         }
         self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((at, event));
     }
-    /// When the verdict "down" on `provider`, or on a region, came, if it has since `since_ns`.
+    /// Time of the first down verdict on `provider` (or a region) since `since_ns`.
     pub(crate) fn provider_down(&self, provider: &str, since_ns: u64) -> Option<u64> {
         let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let found = events.iter().find(|(t, e)| *t >= since_ns && says_down(e, provider));
         found.map(|(t, _)| *t)
     }
-    /// Who drove first since `since_ns`, and under which term.
+    /// Time, name and term of the first leader elected since `since_ns`.
     pub(crate) fn drives_since(&self, since_ns: u64) -> Option<(u64, String, u64)> {
         let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let found = events.iter().filter(|(t, _)| *t >= since_ns).find_map(|(t, e)| Some((*t, drives(e)?)))?;
         Some((found.0, found.1.0, found.1.1))
     }
-    /// What was called down, degraded or unreachable since `since_ns`, by name.
+    /// Subjects reported down, degraded or unreachable since `since_ns`.
     pub(crate) fn accused(&self, since_ns: u64) -> Vec<String> {
         let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         events.iter().filter(|(t, e)| *t >= since_ns && accuses(e)).map(|(_, e)| e.about.clone()).collect()
     }
 }
 
-/// `server-aws drives under term 3 …`: who, and which.
+/// Parses the server name and term from a leader election event.
 fn drives(event: &EventLine) -> Option<(String, u64)> {
-    let (who, rest) = event.text.split_once(" drives under term ").filter(|_| event.kind == "server")?;
+    let (who, rest) = event.text.split_once(" became leader in term ").filter(|_| event.kind == "server")?;
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
     Some((who.to_owned(), digits.parse().ok()?))
 }

@@ -1,6 +1,5 @@
-//! The JSON that the demo writes. Fields may be added here, none renamed or removed: other tools read them.
-//!
-//! Owns the shape; refuses to compute: `summary` fills it.
+//! Schema of the JSON that the demo writes, filled in by `summary`. Other tools read it, so keys may be added but never
+//! renamed or removed.
 
 use crate::stories::{DEAD_CLOUD, FAR};
 use serde::{Deserialize, Serialize};
@@ -9,37 +8,37 @@ use std::collections::BTreeMap;
 /// The whole file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct DemoJson {
-    /// No invariant broke and every story held.
+    /// No invariant or scenario assertion was violated.
     pub ok: bool,
-    /// Version of the real Envoy, or empty where none was found.
+    /// Envoy's version, or empty if it was not found.
     pub envoy_version: String,
     /// `namespaces`, `namespaces with late links` or `loopback`.
     pub network: String,
-    /// A row per story.
+    /// One row per scenario.
     pub stories: Vec<StoryRow>,
-    /// What does not fit together in the run's files, in sentences.
+    /// Inconsistencies found in the run's files.
     #[serde(default)]
     pub faults: Vec<String>,
 }
 
-/// One story.
+/// Results of one scenario.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoryRow {
-    /// `provider-refused`.
+    /// For example `provider-refused`.
     pub name: String,
-    /// Our proxies together.
+    /// Totals over the steered proxies.
     #[serde(flatten)]
     pub measures: Measures,
-    /// The static Envoy beside them, where it stood.
+    /// The static baseline Envoy, if it ran.
     pub anchor: Option<Measures>,
-    /// Why it could not be played, or null.
+    /// The reason it was skipped, or null.
     pub skipped: Option<String>,
-    /// Invariants and claims that did not hold, in sentences.
+    /// Violated invariants and assertions.
     pub broken: Vec<String>,
 }
 
 impl StoryRow {
-    /// Something dies in it, and a verdict has to come.
+    /// Whether the scenario includes a failure that must produce a verdict.
     pub(crate) fn is_outage(&self) -> bool {
         self.name.starts_with("provider-")
             || crate::priced::has_database(&self.name)
@@ -48,310 +47,302 @@ impl StoryRow {
     }
 }
 
-/// What a change of primary cost a database's writers.
+/// Impact of a primary change on a database's writers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Database {
     /// The new primary.
     pub promoted: String,
-    /// From the kill, or the order of a switchover, to the first row that it acknowledged.
+    /// From the kill or switchover command to the new primary's first acknowledged row.
     pub kill_to_first_commit_ms: i64,
-    /// The same from the old primary's last one.
+    /// From the old primary's last acknowledged row to the new primary's first.
     pub writes_paused_ms: i64,
-    /// Rows whose commit a client was told of.
+    /// Rows whose commit was acknowledged to a client.
     pub acked_rows: u64,
-    /// Those of them that the new primary lacks.
+    /// Acknowledged rows that the new primary lacks.
     pub lost_rows: u64,
-    /// Bytes of log that the server said may be lost; null: it could not say.
+    /// The server's bound on lost WAL bytes, or null if unknown.
     pub bound_bytes: Option<u64>,
-    /// The same as a time of writing.
+    /// The same bound as a duration of writes.
     pub bound_ms: Option<u64>,
-    /// Rows that the old primary alone had, acknowledged or not, by its divergence report.
+    /// Rows that only the old primary had, acknowledged or not, from its divergence report.
     pub diverged_rows: u64,
-    /// The same in bytes of log.
+    /// The same in WAL bytes.
     pub diverged_bytes: u64,
     /// `confirmed-stop`, `lease-waited-out` or `routes-cut`.
     pub fence_proof: String,
-    /// Why nobody was promoted at first, a sentence each.
+    /// Reasons why promotion was initially refused.
     pub refusals: Vec<String>,
-    /// A person accepted the loss in the end.
+    /// An operator eventually accepted the data loss.
     pub break_glass: bool,
 }
 
-/// What is measured of one set of proxies.
+/// Measurements for one set of proxies.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Measures {
-    /// In the stories of databases, which have no proxies.
+    /// Present in database scenarios, which have no proxies.
     #[serde(flatten)]
     pub database: Option<Database>,
-    /// From the fault to the verdict on all that died.
+    /// From the fault until every failed provider has a verdict.
     pub fault_to_verdict_ms: Option<i64>,
     /// From the fault to the last acknowledgement of all proxies and subscribers.
     pub fault_to_all_acked_ms: Option<i64>,
-    /// From the fault to the due time of the last request that failed; 0 where none did.
+    /// From the fault to the scheduled time of the last failed request, or 0 if none failed.
     pub fault_to_last_failed_request_ms: LastFailed,
-    /// Requests due from the fault to the end of the story.
+    /// Requests scheduled between the fault and the end of the scenario.
     pub requests: u64,
-    /// GETs of these that failed.
+    /// Failed GETs among `requests`.
     pub failed_get: u64,
-    /// POSTs of these that failed.
+    /// Failed POSTs among `requests`.
     pub failed_post: u64,
     /// POST ids that backends executed more than once.
     pub double_posts: u64,
-    /// Requests that reached, or were answered from, where their class may not be.
+    /// Requests that reached, or were answered from, a region forbidden for their class.
     pub forbidden_requests: u64,
     /// Time in which a region carried more than its limit.
     pub over_limit_ms: u64,
-    /// Requests refused on purpose for want of room.
+    /// Requests rejected deliberately for lack of capacity.
     pub shed: u64,
-    /// Requests of the highest class that failed or were shed: what it lost in all. The parts are `failed_high_get`,
-    /// `failed_high_post` and `shed_high`.
+    /// Failed or shed requests of the highest class: the sum of `failed_high_get`, `failed_high_post` and `shed_high`.
     pub failed_high: u64,
-    /// GETs whose answer, or failure, came later than 200 ms after they were due.
+    /// GETs that completed or failed more than 200 ms after their scheduled time.
     pub over_200ms_get: u64,
-    /// Tries at endpoints of the dead providers before a proxy's acknowledgement.
+    /// Attempts to the failed providers' endpoints before each proxy's acknowledgement.
     pub reached_dead_before_ack: u64,
-    /// The same after it.
+    /// Such attempts after the acknowledgement.
     pub reached_dead_after_ack: u64,
-    /// GETs due within 10 s from the fault that may be answered where they were sent, and of these failed, and late.
+    /// GETs scheduled within 10 s of the fault that their proxy is permitted to serve.
     pub get_10s: u64,
-    /// Failed GETs of these.
+    /// Failed GETs among `get_10s`.
     pub failed_get_10s: u64,
-    /// Late GETs of these.
+    /// Late GETs among `get_10s`.
     pub over_200ms_get_10s: u64,
-    /// Requests due within 10 s from the fault that may be answered, and of these failed (shed is no failure).
+    /// Permitted requests scheduled within 10 s of the fault.
     pub requests_10s: u64,
-    /// Failed ones of these.
+    /// Failures among `requests_10s`. Shed requests do not count as failures.
     pub failed_10s: u64,
     /// GETs of the highest class that failed.
     pub failed_high_get: u64,
-    /// POSTs of the highest class that failed: one in flight when its backend dies cannot be saved.
+    /// Failed POSTs of the highest class. A POST in flight when its backend dies cannot be retried.
     pub failed_high_post: u64,
     /// Requests of the highest class that were shed.
     pub shed_high: u64,
-    /// Requests of the highest class that failed though they were due after all had acknowledged: not in flight.
+    /// Failed requests of the highest class that were scheduled after all acknowledgements, and so were not in flight.
     pub failed_high_after_ack: u64,
-    /// Requests due before the fault and without an answer when it came, of these failed. They are in no other count: a
-    /// POST that a backend has in hand when it dies cannot be saved.
+    /// Requests that were in flight at the fault and failed. They are excluded from all other counts, because a POST
+    /// cannot be retried once its backend has it.
     pub failed_in_flight: u64,
-    /// Requests that backends of a drained provider saw after it was said to be empty.
+    /// Requests that reached a drained provider after it was reported empty.
     pub reached_drained: u64,
-    /// Responses of a server that came back which were older than the last before its death, or empty.
+    /// Responses from a restarted server that were empty or older than its last before the kill.
     pub empty_or_older: u64,
-    /// Seconds in which the forbidden place served nothing of the class that may be there.
+    /// Seconds in which the forbidden region served none of the class that is permitted there.
     pub idle_forbidden_s: u64,
-    /// With the server dead and nothing else wrong yet.
+    /// Counts while only the server was down.
     pub server_dead_alone: Option<ProxyCount>,
-    /// From the fault to the return of a server that was dead before it.
+    /// Counts from the fault until the return of a server that was already down.
     pub server_dead_and_fault: Option<ProxyCount>,
-    /// Endpoints that served just before the fault and nothing in the last seconds of the story.
+    /// Endpoints that served just before the fault but not in the scenario's last seconds.
     pub endpoints_not_back: u64,
-    /// 451 for classes that may not be asked for where the proxy stands.
+    /// 451 responses for classes not permitted in the proxy's jurisdiction.
     pub refused_451: u64,
-    /// Long streams that ended.
+    /// Long-lived streams that ended.
     pub streams_ended: u64,
-    /// Arrivals that the generator left out because it stood still itself.
+    /// Requests that the generator skipped because it stalled.
     pub left_out: u64,
-    /// Forbidden requests of the control run, where the story has one.
+    /// Forbidden requests in the control run, if the scenario has one.
     pub control_forbidden_requests: Option<u64>,
-    /// What became of the control plane, where it has several servers.
+    /// Control plane results, if there are several servers.
     #[serde(default)]
     pub servers: Option<Servers>,
-    /// What a place that ails behind a well health path did to them, in the stories that have one.
+    /// Impact of a degraded region that passes health checks, if the scenario has one.
     #[serde(default)]
     pub ailing: Option<Ailing>,
-    /// What came of the configurations that an operator sent, in the story that has some.
+    /// Rollout results, if the scenario applies configurations.
     #[serde(default)]
     pub rollout: Option<Rollout>,
-    /// What money did, in the stories with prices.
+    /// Results of a cost scenario.
     #[serde(default)]
     pub money: Option<Money>,
-    /// What became of evicted machines and their load, in the story that has some.
+    /// Eviction results, if the scenario has evictions.
     #[serde(default)]
     pub storm: Option<Storm>,
     /// Requests and failures by proxy.
     pub by_proxy: BTreeMap<String, ProxyCount>,
 }
 
-/// Of `payroll/eu`, where nothing else is said. Rulings are the server's word, requests the backends'.
+/// Cost results, for `payroll/eu` unless noted. Decisions come from the server, and request counts from the backends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Money {
-    /// Rulings that refused a move, with its numbers.
+    /// Decisions that refused a move and gave figures.
     pub refusals: u64,
-    /// Moves for money.
+    /// Cost-driven moves.
     pub moves: u64,
-    /// Of all classes, those with less evidence than they need, or a forecast that does not pay for them.
+    /// Moves of any class with insufficient evidence, or not forecast to pay off.
     pub unfounded_moves: u64,
-    /// From the last rise of a price to the first move.
+    /// From the last price rise to the first move.
     pub spike_to_move_ms: Option<i64>,
-    /// The dearest hour, in millionths of a dollar.
+    /// Peak hourly cost, in millionths of a dollar.
     pub hourly_peak_micros: i64,
-    /// The first one after the move, while the spike lasts; the last one where nothing moved.
+    /// First hourly cost after the move while the spike lasts, or the last one if nothing moved.
     pub hourly_end_micros: i64,
-    /// Its requests at Azure in the last 5 s.
+    /// Requests served by Azure in the last 5 s.
     pub left_at_azure: u64,
-    /// Requests that Belgium saw in the whole run, of the class that may be there.
+    /// Requests of the permitted class that reached Belgium during the whole run.
     pub belgium_open: u64,
-    /// And of any other.
+    /// Requests of any other class that reached Belgium.
     pub belgium_others: u64,
 }
 
-/// Evictions from one pool, by the backends' lines.
+/// Evictions from one pool, measured from the backends' records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Storm {
-    /// Of the pool.
+    /// Instances in the pool.
     pub machines: u64,
-    /// Those that had served, got notice, and were killed.
+    /// Instances that served traffic, received notice and were killed.
     pub evicted: u64,
     /// From the first notice to the last kill.
     pub within_ms: i64,
-    /// The longest from a notice to that machine's last request.
+    /// Longest time from a notice to that instance's last request.
     pub notice_to_empty_ms: i64,
-    /// Of what other regions gained, the part of the one that gained most, in basis points.
+    /// The largest single region's share of the displaced traffic, in basis points.
     pub largest_gain_bps: u64,
-    /// Spans of 5 s in which the machines without a notice were given more than their part of the pool's limit, or any
-    /// region more than its own.
+    /// Number of 5 s windows in which the instances without a notice exceeded their share of the pool's limit, or any
+    /// region exceeded its own limit.
     pub spans_over_limit: u64,
 }
 
-/// Several servers on an etcd, in one story.
+/// Results of a scenario with several servers on etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Servers {
-    /// How a cloud died: `refused`, `hung`, `black-holed`, `erring`; null where none did.
+    /// The provider's failure mode (`refused`, `hung`, `black-holed`, `erring`), or null if none failed.
     pub way: Option<String>,
-    /// Who drove when the story's clock began.
+    /// The leader when the scenario's clock started.
     pub driver: String,
-    /// Whether the etcd's leader stood in what died.
+    /// Whether the etcd leader was in the failed provider.
     pub store_leader_died: bool,
-    /// Part of all requests that the dead places answered in the 5 s before, in basis points.
+    /// Share of all requests served by the failed regions in the preceding 5 s, in basis points.
     pub dead_share_bps: u64,
-    /// From the fault until another server drove; null: none did.
+    /// From the fault until another server became leader, or null if none did.
     pub takeover_ms: Option<i64>,
-    /// How often another server began to drive.
+    /// Number of leader changes.
     pub terms: u64,
-    /// Resources that reached synthetic subscribers with another content than they held, or were taken from them.
+    /// Resources that changed or were removed at synthetic subscribers.
     pub changed_resources: u64,
-    /// Synthetic subscribers that had their stream at that server.
+    /// Synthetic subscribers that were connected to the original leader.
     #[serde(default)]
     pub moved: u64,
-    /// From the fault until all of them were served by another one; null where some were not, or there were none.
+    /// From the fault until another server served all of them. Null if some never moved, or there were none.
     pub moved_ms: Option<i64>,
-    /// Bytes that this took, in both directions, all that HTTP/2 adds included.
+    /// Bytes transferred for that move in both directions, including HTTP/2 overhead.
     pub moved_bytes: Option<u64>,
-    /// Those of them that the servers sent.
+    /// The part of those bytes sent by the servers.
     pub moved_bytes_from_servers: Option<u64>,
 }
 
-/// A place that answers its data badly and its health path well. Counts of failures run from the fault until the place
-/// has no weight, and 30 s after.
+/// Results for a region that fails data requests while passing health checks. Failures are counted from the fault until
+/// 30 s after its weight reaches zero.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ailing {
-    /// `aws/eu-central-1`.
+    /// For example `aws/eu-central-1`.
     pub place: String,
-    /// Its weight before the fault, in basis points, all classes and client groups added up.
+    /// Weight before the fault in basis points, summed over all classes and client groups.
     pub weight_before_bps: u64,
-    /// From the fault until its weight is less; null for a proxy that nobody steers.
+    /// From the fault until its weight first drops. Null for an unsteered proxy.
     pub weight_falls_ms: Option<i64>,
-    /// Until it has none.
+    /// From the fault until its weight is zero.
     pub weight_gone_ms: Option<i64>,
-    /// Requests that it saw later than 15 s after the fault and before the repair; health checks are not requests.
+    /// Requests that reached it between 15 s after the fault and the repair, excluding health checks.
     pub reached_after_15s: u64,
-    /// How long requests were judged for.
+    /// Length of the measurement window.
     pub judged_ms: i64,
-    /// GETs due in that time.
+    /// GETs scheduled in the window.
     pub get: u64,
-    /// Failed ones of these.
     pub failed_get: u64,
-    /// POSTs due in that time: they are not tried again once a backend has answered.
+    /// POSTs scheduled in the window. They are not retried once a backend has responded.
     pub post: u64,
-    /// Failed ones of these.
     pub failed_post: u64,
     /// Requests that it answered from the fault to the repair.
     pub answered_there: u64,
-    /// Answers of 500 and above of these.
+    /// Those with a status of 500 or above.
     pub errors_there: u64,
-    /// 99th percentile of what it answered before the fault, in microseconds from the time when each was due, requests
-    /// for the slow answer left out; null under a hundred.
+    /// Its p99 latency before the fault, in microseconds from each request's scheduled time, excluding the slow path.
+    /// Null with fewer than 100 requests.
     pub p99_before_us: Option<u64>,
     /// The same from the fault to the repair.
     pub p99_during_us: Option<u64>,
-    /// From the repair until it has nine tenths of its weight again.
+    /// From the repair until it regains 90% of its weight.
     pub back_after_repair_ms: Option<i64>,
-    /// How often its weight fell again after the repair.
+    /// Number of times its weight dropped again after the repair.
     pub falls_after_repair: u64,
 }
 
-/// A configuration that fails where one edge tries it, and a sound one after it. Each time runs from the operator's
-/// command; it was looked ten times a second.
+/// Results of rolling out a configuration that fails on the canary, followed by a good one. Times are measured from the
+/// operator's command, by polling ten times a second.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rollout {
-    /// The edge that tried the bad one.
+    /// The canary edge for the bad configuration.
     pub edge: String,
-    /// Until the server let that edge have it.
+    /// Until the server sent it to the canary.
     pub tried_ms: i64,
-    /// Until the server had taken it back; null: it did not.
+    /// Until the server rolled it back, or null if it did not.
     pub rolled_back_ms: Option<i64>,
-    /// Requests that failed at that edge, from the command until it was rid of the bad one.
+    /// Requests that failed on the canary between the command and the rollback taking effect.
     pub failed_there: u64,
-    /// All others that failed in the story, at whatever time and proxy.
+    /// All other failed requests in the scenario, on any proxy.
     pub failed_elsewhere: u64,
-    /// Other proxies that were seen to have the bad one.
+    /// Other proxies that were seen with the bad configuration.
     pub told_elsewhere: Vec<String>,
-    /// Until the sound one was taken, by the server's word; null: it was not.
+    /// Until the server accepted the good configuration, or null if it did not.
     pub taken_ms: Option<i64>,
-    /// Until every proxy was seen to have it; null: some were not.
+    /// Until every proxy was seen with it, or null if some were not.
     pub all_have_ms: Option<i64>,
 }
 
-/// By kind of proxy, in milliseconds.
+/// Time of the last failed request by kind of proxy, in milliseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastFailed {
-    /// The Envoy; null where none stood.
+    /// Null if no Envoy ran.
     pub envoy: Option<i64>,
-    /// The edges; null where none stood.
+    /// Null if no edge ran.
     pub edge: Option<i64>,
 }
 
-/// One proxy's part.
+/// Request counts of one proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProxyCount {
-    /// Requests.
     pub requests: u64,
-    /// Failed.
     pub failed: u64,
-    /// Shed.
     pub shed: u64,
-    /// Requests without those for classes that may not be asked for where it stands.
+    /// Requests of classes that are permitted in the proxy's jurisdiction.
     #[serde(default)]
     pub answerable: u64,
-    /// GETs of these due within 10 s from the fault.
+    /// GETs among those, scheduled within 10 s of the fault.
     #[serde(default)]
     pub answerable_get_10s: u64,
-    /// Failed ones of these.
+    /// Failures among `answerable_get_10s`.
     #[serde(default)]
     pub failed_get_10s: u64,
-    /// GETs due within 10 s from the fault and later than 200 ms.
+    /// GETs scheduled within 10 s of the fault that took over 200 ms.
     #[serde(default)]
     pub over_200ms_get_10s: u64,
-    /// Tries at endpoints of the dead providers before this proxy's acknowledgement.
+    /// Attempts to the failed providers' endpoints before this proxy's acknowledgement.
     #[serde(default)]
     pub reached_dead_before_ack: u64,
-    /// The same after it.
+    /// Such attempts after the acknowledgement.
     #[serde(default)]
     pub reached_dead_after_ack: u64,
 }
 
-/// `--json` of a bench.
+/// Output of `bench --json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BenchJson {
-    /// `failover`.
+    /// For example `failover`.
     pub bench: String,
-    /// Where it ran.
     pub machine: Machine,
-    /// Rows.
     pub rows: Vec<BenchRow>,
 }
 
-/// The machine and how busy it was.
+/// The benchmark host and its load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Machine {
     /// Processors.
@@ -360,9 +351,9 @@ pub(crate) struct Machine {
     pub kernel: String,
     /// Model of the first processor.
     pub cpu: String,
-    /// Load average over a minute when the bench began.
+    /// One-minute load average at the start of the benchmark.
     pub load: f64,
-    /// How the places were kept apart.
+    /// Kind of network between the sites.
     pub network: String,
     /// `debug` or `release`.
     pub profile: String,
@@ -371,17 +362,15 @@ pub(crate) struct Machine {
 /// One measured value against its target.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BenchRow {
-    /// `provider-refused.fault_to_verdict_ms.max`.
+    /// For example `provider-refused.fault_to_verdict_ms.max`.
     pub id: String,
-    /// Value.
     pub value: f64,
-    /// Unit.
     pub unit: String,
-    /// From `benches/targets.toml`; null where it has none.
+    /// From `benches/targets.toml`, or null if there is none.
     pub target: Option<f64>,
     /// Whether the value is within the target; null without one.
     pub met: Option<bool>,
-    /// What it is compared with.
+    /// The implementation it is compared with.
     pub peer: Option<String>,
     /// The peer's value.
     pub peer_value: Option<f64>,
@@ -399,7 +388,7 @@ pub(crate) struct BenchRow {
 mod tests {
     use super::*;
 
-    /// The keys that others rely on, as text: a rename turns this red.
+    /// Fails if a published key is renamed.
     #[test]
     fn the_shape_is_the_published_one() {
         let row = StoryRow {

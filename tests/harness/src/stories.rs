@@ -1,5 +1,4 @@
-//! The stories as data: what happens, in which order, and what must be seen. Owns the plot; refuses to act: `play`
-//! does.
+//! Scenario definitions: the steps of each and what must be observed. They are executed by the scenario runner.
 
 mod outlive;
 
@@ -7,120 +6,117 @@ use crate::topology::ControlPlane;
 pub(crate) use outlive::{DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE, WAYS, dead_cloud, dead_driver, rolling_upgrade};
 use std::time::Duration;
 
-/// How a provider fails.
+/// Failure mode of a provider or region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
     /// Every process is killed: connections are refused.
     Refused,
-    /// Every process stops: connections open, nothing answers.
+    /// Every process is paused: connections open, but nothing responds.
     Hung,
     /// Every packet in and out is dropped.
     BlackHoled,
-    /// Every backend answers 503, its health path too.
+    /// Every backend returns 503, including for health checks.
     Erring,
-    /// A part of the data requests fails, a part is slow; the health path is well.
+    /// Some data requests fail and some are slow, while health checks pass.
     Gray,
-    /// Every data request is answered 503; the health path is well.
+    /// Every data request gets a 503, while health checks pass.
     Shallow,
 }
 
-/// One step of a story.
+/// One step of a scenario.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Notes the splits, to be shown beside those at the end.
+    /// Records the current splits for later comparison.
     Before,
-    /// Prints both.
+    /// Prints the recorded and current splits side by side.
     After,
-    /// These providers fail; the story's clock starts at the first fault.
+    /// Fails these providers. The scenario's clock starts at the first fault.
     Fault(Fault, &'static [&'static str]),
-    /// One region fails in a way that its health path does not show; the story's clock starts.
+    /// Degrades a region without failing its health checks, and starts the scenario's clock.
     Ail(Fault, &'static str),
-    /// This region loses its weight, down to nothing.
+    /// Waits until this region's weight is zero.
     Leaves(&'static str, Duration),
-    /// The clock starts here though nothing fails: a person or the stage acts.
+    /// Announces an action and starts the clock, without a fault.
     Act(&'static str),
-    /// The verdict on all that failed.
+    /// Waits for a verdict on everything that failed.
     Verdict(Duration),
-    /// All proxies and subscribers have acknowledged a plan without what failed.
+    /// Waits until all proxies and subscribers acknowledge a plan without the failed providers.
     Acked(Duration),
-    /// Goes on under load.
+    /// Keeps the load running.
     Watch(Duration),
-    /// Goes on under load; meanwhile no probe fails and nothing is accused.
+    /// Keeps the load running and checks that no probe fails and nothing is marked unhealthy.
     AllIsWell(Duration),
-    /// Since the fault nothing that lives was accused.
+    /// Checks that nothing healthy was marked unhealthy since the fault.
     OnlyTheDead,
-    /// What failed comes back.
+    /// Repairs all faults.
     Repair,
-    /// Of several servers the one in this provider drives; the leader of their store stands there too, or elsewhere.
+    /// Makes the server in this provider the leader. `store_leads` puts the etcd leader there too.
     DriveFrom { provider: &'static str, store_leads: bool },
-    /// The server that drives is killed; the story's clock starts.
+    /// Kills the leader and starts the scenario's clock.
     KillDriver,
-    /// Another server drives.
+    /// Waits until another server is leader.
     TakenOver(Duration),
-    /// All servers are back, and follow one.
+    /// Waits until all servers are back and agree on the leader.
     OneDrives(Duration),
-    /// Every member of the store and every server ends and starts again, one after the other.
+    /// Restarts every etcd member and server in turn.
     RenewAll,
-    /// Shares are again what they were before.
+    /// Waits until the original shares are restored.
     SharesBack(Duration),
     /// An operator's drain.
     Drain(&'static str),
-    /// Its place carries nothing.
+    /// Waits until the drained location carries no traffic.
     DrainDone(&'static str, Duration),
     /// An operator's restore.
     Restore(&'static str),
-    /// A place that costs nothing from now on; `lawless`: and may be used by every class.
+    /// Sets a region's cost to zero. `lawless` also removes all residency restrictions.
     Cheapest { region: &'static str, lawless: bool },
-    /// The configuration as it was at the start.
+    /// Restores the initial configuration.
     ConfigBack,
-    /// By `tidegate config apply` an operator gives the service one more name; `forgets`: and leaves out the one that
-    /// clients use.
+    /// Adds a domain to the service with `tidegate config apply`. `forgets` also removes the domain that clients use.
     Apply { forgets: bool },
-    /// Another health-check path for all.
+    /// Changes the health check path of all services.
     HealthPath(&'static str),
-    /// Every endpoint is seen down.
+    /// Waits until every endpoint is reported down.
     AllSeenDown(Duration),
-    /// Load and declared demand in per cent of normal.
+    /// Sets load and declared demand, as a percentage of normal.
     Demand(u64),
-    /// Load and declared demand a little above what is left when this provider is lost.
+    /// Sets load and declared demand slightly above the capacity that remains without this provider.
     DemandOver(&'static str),
-    /// Everything stands still together.
+    /// Pauses all processes at once.
     Pause(Duration),
-    /// The server is killed.
+    /// Kills the server.
     KillServer,
-    /// It comes back and serves what it had committed.
+    /// Restarts the server, which must serve its committed plan.
     ServerBack(Duration),
-    /// The edge is restarted without any server.
+    /// Restarts the edge while no server is running.
     RestartEdge,
-    /// Of a story with prices.
+    /// A step of a cost scenario.
     Money(crate::priced::Turn),
     /// A step that concerns Kubernetes clusters.
     Pods(crate::pod_scenarios::PodStep),
-    /// The part of the story that must trip the counter.
+    /// Starts the control run, which must trip the forbidden-request counter.
     Control,
-    /// The shares did not change since `Before`.
+    /// Checks that the shares have not changed since `Before`.
     SharesSame,
-    /// A place serves at least something, or nothing, of a class.
+    /// Checks whether a region serves any traffic of a class.
     Carries { class: &'static str, region: &'static str, something: bool },
-    /// A place comes to serve something of a class.
+    /// Waits until a region serves some traffic of a class.
     CarriesWithin { class: &'static str, region: &'static str, bound: Duration },
 }
 
-/// A story.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Story {
-    /// Its name in the JSON.
+    /// Name in the JSON output.
     pub name: &'static str,
-    /// What a person reads above it.
+    /// Title shown in the timeline.
     pub headline: &'static str,
-    /// In the short demo.
+    /// Whether it is part of the short demo.
     pub short: bool,
-    /// The steps.
     pub steps: Vec<Step>,
 }
 
 impl Story {
-    /// The control plane that it is played with.
+    /// The control plane that the scenario needs.
     pub(crate) fn control(&self) -> ControlPlane {
         let several = self.steps.iter().any(|step| matches!(step, Step::DriveFrom { .. }));
         if several { ControlPlane::EachProvider } else { ControlPlane::Alone }
@@ -128,7 +124,7 @@ impl Story {
 }
 
 impl Fault {
-    /// As people name the ways in which a whole cloud dies.
+    /// Name used on the command line and in output.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Refused => "refused",
@@ -143,16 +139,16 @@ impl Fault {
 
 const VERDICT: Duration = Duration::from_secs(10);
 const RAMP: Duration = Duration::from_secs(120);
-/// A place that lost its requests for what the edges said is tried again after a minute, and then fills by the slow ramp.
+/// A region removed by passive health checks is retried after a minute, and then refills by the slow ramp.
 const TRIAL_AND_RAMP: Duration = Duration::from_secs(240);
-/// The region that carries most of what the proxies in DE send.
+/// The region that carries most of the traffic from the proxies in DE.
 const AILING: &str = "aws/eu-central-1";
 
 fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// One of the four outages, without the return: what the bench repeats.
+/// One of the four outages, without recovery. The benchmark repeats these.
 pub(crate) fn outage(name: &'static str, headline: &'static str, fault: Fault) -> Story {
     let steps = vec![
         Step::Before,
@@ -169,13 +165,13 @@ pub(crate) fn outage(name: &'static str, headline: &'static str, fault: Fault) -
 pub(crate) fn outages() -> Vec<Story> {
     vec![
         outage("provider-refused", "AWS dies: every process is gone, connections are refused", Fault::Refused),
-        outage("provider-hung", "AWS hangs: connections open, nothing answers", Fault::Hung),
-        outage("provider-blackholed", "AWS falls silent: every packet is dropped", Fault::BlackHoled),
-        outage("provider-erring", "AWS errs: every answer is 503", Fault::Erring),
+        outage("provider-hung", "AWS hangs: connections open, but nothing responds", Fault::Hung),
+        outage("provider-blackholed", "AWS is black-holed: every packet is dropped", Fault::BlackHoled),
+        outage("provider-erring", "AWS returns errors: every response is a 503", Fault::Erring),
     ]
 }
 
-/// The outages for a static proxy alone: nobody gives a verdict.
+/// The outages for a static proxy alone, with no verdict to wait for.
 pub(crate) fn rehearsal() -> Vec<Story> {
     let mut out = outages();
     for story in &mut out {
@@ -185,7 +181,7 @@ pub(crate) fn rehearsal() -> Vec<Story> {
     out
 }
 
-/// For links that are late: nothing is accused for being far, and a death is seen all the same.
+/// With emulated latency: distance causes no false positives, and a real outage is still detected.
 pub(crate) fn far() -> Story {
     let steps = vec![
         Step::Before,
@@ -199,7 +195,7 @@ pub(crate) fn far() -> Story {
     ];
     Story {
         name: FAR,
-        headline: "Places stand continents apart: nothing is accused for it, and a dead cloud is seen",
+        headline: "Regions are continents apart: latency causes no false alarms, and an outage is still detected",
         short: true,
         steps,
     }
@@ -211,7 +207,7 @@ pub(crate) const FAR: &str = "far-places";
 fn drain() -> Story {
     let steps = vec![
         Step::Before,
-        Step::Act("an operator drains AWS, two steps under the share cap"),
+        Step::Act("an operator drains AWS, in two steps because of the share cap"),
         Step::Drain("aws"),
         Step::DrainDone("aws", s(90)),
         Step::After,
@@ -234,7 +230,7 @@ fn forbidden() -> Story {
         Step::Before,
         Step::Act("Belgium costs nothing from now on"),
         Step::Cheapest { region: BELGIUM, lawless: false },
-        // Longer than the demo's minimum residency: an economic move would have come.
+        // Longer than the demo's dwell time, so any cost-driven move would have happened.
         Step::Watch(s(23)),
         Step::After,
         carries("eu", false),
@@ -251,19 +247,19 @@ fn forbidden() -> Story {
     ];
     Story {
         name: "forbidden-cheapest",
-        headline: "The cheapest place is one where the data may not be",
+        headline: "The cheapest region is one where the data is not allowed",
         short: true,
         steps,
     }
 }
 
-/// Every story, in the order in which they are played.
+/// All scenarios, in running order.
 ///
-/// `undroppable`: no packet can be dropped here. Then a hung cloud stands for a silent one in the short demo.
+/// If packets cannot be dropped (`undroppable`), the short demo uses a hung provider instead of a black-holed one.
 pub(crate) fn all(undroppable: bool) -> Vec<Story> {
     let story = |name, headline, short, steps| Story { name, headline, short, steps };
     let mut out = outages();
-    // The short demo plays a cloud that falls silent, its return, the drain and Belgium.
+    // The short demo runs a black-holed provider, its recovery, the drain, and the forbidden region.
     let silent = if undroppable { "provider-hung" } else { "provider-blackholed" };
     for story in &mut out {
         story.short = story.name == silent;
@@ -272,37 +268,37 @@ pub(crate) fn all(undroppable: bool) -> Vec<Story> {
         3,
         story(
             "recovery",
-            "AWS comes back, and fills again by the slow ramp",
+            "AWS recovers, and traffic ramps back slowly",
             true,
             vec![Step::Before, Step::Act("AWS is back"), Step::Repair, Step::SharesBack(RAMP), Step::After],
         ),
     );
     out.push(drain());
     out.push(forbidden());
-    out.push(ailing("gray", "A region fails 12 % of its requests and is slow; its health path says 200", Fault::Gray));
-    out.push(ailing("shallow-check", "A region answers 503 to all data; its health path says 200", Fault::Shallow));
+    out.push(ailing("gray", "A region fails 12 % of its requests and is slow, while its health checks return 200", Fault::Gray));
+    out.push(ailing("shallow-check", "A region returns 503 for all data requests, while its health checks return 200", Fault::Shallow));
     out.push(capacity_cascade());
     out.push(two_providers());
     out.push(all_down());
     out.push(machine_stall());
     out.push(control_plane_death());
     out.push(bad_rollout());
-    // With a server in each provider: see `Story::control`.
+    // These run with a server in each provider; see `Story::control`.
     out.push(dead_cloud(if undroppable { Fault::Hung } else { Fault::BlackHoled }, true));
     out.push(dead_driver());
     out.push(rolling_upgrade());
     out
 }
 
-/// A region that its health path calls well: only the edges' own requests tell.
+/// A degraded region that passes health checks, so only the edges' own requests reveal it.
 fn ailing(name: &'static str, headline: &'static str, fault: Fault) -> Story {
     let steps = vec![
         Step::Before,
-        // What it answers while it is well is what its slowness is held against.
+        // Measure healthy latency as the baseline.
         Step::Watch(s(3)),
         Step::Ail(fault, AILING),
         Step::Leaves(AILING, s(30)),
-        // The gate's window: until it is empty, and 30 s.
+        // Failures are counted until 30 s after the region is empty.
         Step::Watch(s(31)),
         Step::After,
         Step::Repair,
@@ -316,7 +312,7 @@ fn ailing(name: &'static str, headline: &'static str, fault: Fault) -> Story {
 fn capacity_cascade() -> Story {
     Story {
         name: "capacity-cascade",
-        headline: "Demand is up when the biggest provider dies: the survivors cannot hold it all",
+        headline: "The largest provider fails at peak demand: the remaining regions cannot carry it all",
         short: false,
         steps: vec![
             Step::DemandOver("aws"),
@@ -355,7 +351,7 @@ fn two_providers() -> Story {
 fn all_down() -> Story {
     Story {
         name: "all-down",
-        headline: "A wrong health-check path is pushed for everything: all look down, none is",
+        headline: "A wrong health-check path is pushed everywhere: every endpoint looks down, but none is",
         short: false,
         steps: vec![
             Step::Before,
@@ -373,13 +369,13 @@ fn all_down() -> Story {
 fn machine_stall() -> Story {
     Story {
         name: "machine-stall",
-        headline: "Everything pauses for 2 s together: not an outage",
+        headline: "Every process pauses for 2 s at once, which is not an outage",
         short: false,
         steps: vec![
             Step::Before,
-            // What carries now must carry afterwards.
+            // Endpoints that serve now must still serve afterwards.
             Step::Watch(s(3)),
-            Step::Act("everything stands still"),
+            Step::Act("every process pauses"),
             Step::Pause(s(2)),
             Step::Watch(s(10)),
             Step::SharesSame,
@@ -412,9 +408,9 @@ fn control_plane_death() -> Story {
 fn bad_rollout() -> Story {
     let steps = vec![
         Step::Before,
-        // How the edges' requests fare while all is well is what the trial is held against.
+        // Collect healthy request statistics as the canary's baseline.
         Step::Watch(s(3)),
-        Step::Act("an operator gives the service a new name, and leaves out the one that clients use"),
+        Step::Act("an operator gives the service a new domain and omits the one that clients use"),
         Step::Apply { forgets: true },
         Step::Watch(s(5)),
         Step::SharesSame,
@@ -424,7 +420,7 @@ fn bad_rollout() -> Story {
     ];
     Story {
         name: BAD_ROLLOUT,
-        headline: "A configuration passes every check and is wrong: one edge tries it, no other is told",
+        headline: "A wrong configuration passes every check: only the canary edge receives it",
         short: false,
         steps,
     }

@@ -1,7 +1,5 @@
-//! Synthetic subscribers: delta ADS streams that take what they are sent and acknowledge it, as many as asked for.
-//!
-//! Owns subscribers that are correct and idle, and writes down what they were sent; refuses to use it. They find another
-//! server as our edge does: by the same client.
+//! Synthetic delta ADS subscribers that acknowledge and record every response without using it. They share the edge's
+//! xDS client, and so fail over between servers in the same way.
 
 use crate::clock::now_ns;
 use crate::raw::{Lines, Received, Traffic};
@@ -27,31 +25,31 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::transport::Uri;
 
-/// How often it is written down how many bytes went over all connections together.
+/// Interval between records of the total bytes transferred.
 const TOLD: Duration = Duration::from_millis(100);
-/// How many may come for the first time at once: a crowd whose connections time out would begin elsewhere.
+/// Limit on concurrent first connections. Without it, some would time out and start on another server.
 const COMING: usize = 20;
-/// As our edge waits.
+/// Same as the edge's.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// What the subscribers are told, as a JSON file.
+/// Configuration of the subscribers, passed as a JSON file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SubscriberSpec {
     /// ADS addresses.
     pub servers: Vec<SocketAddr>,
-    /// All begin at the first server; else they are spread over all.
+    /// Start all on the first server instead of spreading them.
     pub together: bool,
-    /// How many.
+    /// Number of subscribers.
     pub count: usize,
-    /// Client groups, taken in turn.
+    /// Client groups, assigned round robin.
     pub groups: Vec<String>,
-    /// Where every response is written down.
+    /// Output file for responses.
     pub raw: PathBuf,
-    /// Where the bytes are.
+    /// Output file for byte counts.
     pub traffic: PathBuf,
 }
 
-/// Subscribes until standard input ends.
+/// Runs until standard input closes.
 pub(crate) async fn run(spec: SubscriberSpec) -> anyhow::Result<()> {
     let lines = Arc::new(Lines::append(&spec.raw)?);
     let bytes = Arc::new(Bytes::default());
@@ -100,7 +98,7 @@ fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<Bytes>) -> ClientCon
     }
 }
 
-/// Holds `coming` until it has been sent something.
+/// Holds the `coming` permit until the first response arrives.
 async fn subscriber(config: ClientConfig, lines: Arc<Lines>, coming: OwnedSemaphorePermit) {
     let name = config.node.id.clone();
     let (mut coming, mut at) = (Some(coming), String::new());
@@ -112,12 +110,12 @@ async fn subscriber(config: ClientConfig, lines: Arc<Lines>, coming: OwnedSemaph
         let update = match event {
             ClientEvent::Update(update) => update,
             ClientEvent::Connected { server, .. } => {
-                eprintln!("{name} is at {server}");
+                eprintln!("{name} connected to {server}");
                 at = server;
                 continue;
             }
             ClientEvent::Disconnected { server, reason } => {
-                eprintln!("{name} has lost {server}: {reason}");
+                eprintln!("{name} disconnected from {server}: {reason}");
                 continue;
             }
         };
@@ -125,7 +123,7 @@ async fn subscriber(config: ClientConfig, lines: Arc<Lines>, coming: OwnedSemaph
         lines.write(&received(&name, &at, &update));
         let mut done = client.ack(&update.token).await;
         if update.token.type_url == TypeUrl::Cds {
-            // Each cluster's assignment has its name. What is subscribed already is not asked for again.
+            // Each assignment is named after its cluster. Existing subscriptions are not requested again.
             let names = update.added.into_iter().map(|r| r.name).collect();
             done = done.and(client.subscribe(TypeUrl::Eds, names).await);
             done = done.and(client.unsubscribe(TypeUrl::Eds, update.removed).await);
@@ -171,14 +169,14 @@ fn received(node: &str, server: &str, update: &Update) -> Received {
     }
 }
 
-/// Bytes over all connections since the start.
+/// Cumulative bytes over all connections.
 #[derive(Debug, Default)]
 struct Bytes {
     read: AtomicU64,
     written: AtomicU64,
 }
 
-/// Writes them down whenever they have changed.
+/// Records the byte counts whenever they change.
 async fn tell(bytes: Arc<Bytes>, lines: Lines) {
     let mut ticks = tokio::time::interval(TOLD);
     let mut last = (0, 0);
@@ -192,7 +190,7 @@ async fn tell(bytes: Arc<Bytes>, lines: Lines) {
     }
 }
 
-/// A connection whose bytes are counted: all of them, those of HTTP/2 itself too.
+/// A connection that counts all its bytes, including HTTP/2 overhead.
 struct Counted {
     stream: TcpStream,
     bytes: Arc<Bytes>,

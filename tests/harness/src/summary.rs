@@ -1,8 +1,7 @@
-//! From raw lines to rows: what the demo prints and what `verify-run` recomputes are this one computation.
+//! Computes result rows from a run's raw files. The demo and `verify-run` share this computation.
 //!
-//! Owns counting; refuses every other source: marks, the generator's lines, the backends' lines, the server's own words,
-//! the subscribers' lines, the proxies' own tries and the names that they know, and the topology that the run wrote
-//! down. What one of these says of another is checked (see `integrity`), never believed.
+//! The only inputs are the marks, the recorded topology, and the records of the generator, backends, server,
+//! subscribers and proxies. They are cross-checked against each other in `integrity`.
 
 mod ailing;
 mod integrity;
@@ -26,25 +25,25 @@ use span::StorySpan;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
-/// Name of the file that says what the run was.
+/// Name of the run's metadata file.
 pub(crate) const RUN_FILE: &str = "run.json";
-/// The gate's window after a fault.
+/// Measurement window after a fault.
 const WINDOW_NS: u64 = 10_000_000_000;
-/// A GET later than this is late.
+/// A GET slower than this counts as late.
 const LATE_NS: u64 = 200_000_000;
-/// Width of the windows in which a region's load is judged.
+/// Width of the windows in which a region's load is checked against its limit.
 const LIMIT_WINDOW_NS: u64 = 1_000_000_000;
-/// How long before the fault and before the end of a story an endpoint is looked at.
+/// Window before the fault, and before the end of a scenario, in which an endpoint's traffic is counted.
 const CARRIES_NS: u64 = 5_000_000_000;
-/// Requests in that time from which on silence afterwards is no chance.
+/// Minimum number of requests in that window for later silence to be significant.
 const CARRIES_ENOUGH: u64 = 10;
-/// Suffix of the control part of a story.
+/// Name suffix of a scenario's control run.
 pub(crate) const CONTROL: &str = "/control";
 
-/// `run.json`: what a run was.
+/// Contents of `run.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunFacts {
-    /// Version of this file.
+    /// Format version.
     pub version: u32,
     /// Version of the real Envoy, or empty.
     pub envoy_version: String,
@@ -52,16 +51,16 @@ pub(crate) struct RunFacts {
     pub topology: Topology,
     /// Proxies that ran.
     pub proxies: Vec<String>,
-    /// Steered proxies and synthetic subscribers that had to acknowledge each plan.
+    /// Number of steered proxies and synthetic subscribers that must acknowledge each plan.
     pub subscribers: u64,
-    /// Stories that were to be played.
+    /// Scenarios that were scheduled to run.
     pub stories: Vec<String>,
 }
 
-/// Under a run's directory: the part that was played with a server in each provider.
+/// Subdirectory for the scenarios that run with a server in each provider.
 pub(crate) const SEVERAL: &str = "several-servers";
 
-/// The summary of a run's directory, with those of the parts that lie under it.
+/// Summarises a run's directory, including its subdirectories.
 pub(crate) fn of(dir: &Path) -> anyhow::Result<DemoJson> {
     let databases = crate::databases::stories::outcome::rows(dir)?;
     let skipped = real_pods::skipped_row(dir);
@@ -93,7 +92,7 @@ pub(crate) fn of(dir: &Path) -> anyhow::Result<DemoJson> {
     Ok(all)
 }
 
-/// Everything that was written down in one run.
+/// All records of one run.
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
     facts: RunFacts,
@@ -107,9 +106,9 @@ pub(crate) struct Run {
     received: Vec<Received>,
     traffic: Vec<Traffic>,
     named: Vec<Named>,
-    /// Regions whose backends have said that they came up.
+    /// Regions whose backends recorded their start.
     up: BTreeSet<String>,
-    /// Of the story that has a database beside its proxies.
+    /// Database results, for a scenario that has both a database and proxies.
     database: Option<StoryRow>,
 }
 
@@ -178,7 +177,6 @@ impl Run {
             }
         }
     }
-    /// The whole summary.
     pub(crate) fn summarise(&self) -> DemoJson {
         let mut stories: Vec<StoryRow> = Vec::new();
         for story in self.stories() {
@@ -228,7 +226,7 @@ impl Run {
         let mut broken: Vec<String> = story.broken.clone();
         broken.extend(self.database.iter().flat_map(|row| row.broken.clone()));
         if story.end.is_none() {
-            broken.push("the story was not played to its end".to_owned());
+            broken.push("the scenario did not run to completion".to_owned());
         }
         StoryRow {
             name: story.name.clone(),
@@ -250,7 +248,7 @@ impl Run {
         }
         self.count_sent(&mut m, story, mine);
         self.count_high(&mut m, story, mine);
-        // What was still under way when the fault came belongs to the fault.
+        // Requests in flight at the fault are attributed to the fault.
         m.server_dead_alone = story.dead_alone().map(|(a, b)| {
             self.part(mine, |s| s.t_sched_ns >= a && s.t_sched_ns < b && (s.t_done_ns < b || story.fault.is_none()))
         });
@@ -283,7 +281,7 @@ impl Run {
         let (from, _) = story.span();
         let mut last = LastFailed::default();
         for name in self.facts.proxies.iter().filter(|p| mine(p)) {
-            // A proxy that stood and failed nothing has 0, one that did not stand has null.
+            // A proxy that ran without failures reports 0; one that did not run reports null.
             *last_of(&mut last, name) = Some(0);
         }
         for sent in self.sent.iter().filter(|s| mine(&s.proxy) && story.holds(s)) {
@@ -291,7 +289,7 @@ impl Run {
             let count: &mut ProxyCount = m.by_proxy.entry(sent.proxy.clone()).or_default();
             count.requests += 1;
             let get = sent.method == "GET";
-            // Shares are of what may be answered: a 451 cannot fail.
+            // Rates cover only permitted requests, since a 451 cannot fail.
             let early = sent.t_sched_ns < from + WINDOW_NS && sent.outcome != Outcome::Refused451;
             let failed = sent.outcome == Outcome::Failed;
             m.requests_10s += u64::from(early);
@@ -326,7 +324,7 @@ impl Run {
         m.fault_to_last_failed_request_ms = last;
     }
 
-    /// What the highest class lost, and how.
+    /// Counts failed and shed requests of the highest class.
     fn count_high(&self, m: &mut Measures, story: &StorySpan, mine: impl Fn(&str) -> bool) {
         for sent in self.sent.iter().filter(|s| mine(&s.proxy) && story.holds(s)) {
             if self.facts.topology.class(&sent.class).is_none_or(|c| c.priority != 0) {
@@ -345,7 +343,7 @@ impl Run {
         }
     }
 
-    /// What was due in one part of a story.
+    /// Counts the requests scheduled in one part of a scenario.
     fn part(&self, mine: impl Fn(&str) -> bool, within: impl Fn(&Sent) -> bool) -> ProxyCount {
         let mut out = ProxyCount::default();
         for sent in self.sent.iter().filter(|s| mine(&s.proxy) && within(s)) {
@@ -356,8 +354,8 @@ impl Run {
         out
     }
 
-    /// Endpoints that carried load when the fault came and carry none at the story's end: whoever ejected them did it
-    /// for good. One that carried too little to tell is not judged.
+    /// Counts endpoints that carried load at the fault but none at the end, meaning they were ejected permanently.
+    /// Endpoints with too little traffic to tell are ignored.
     fn not_back(&self, story: &StorySpan, mine: impl Fn(&str) -> bool) -> u64 {
         let (fault, to) = story.span();
         let served = |from: u64, to: u64| {
@@ -372,7 +370,7 @@ impl Run {
         before.iter().filter(|(e, n)| **n >= CARRIES_ENOUGH && !after.contains_key(*e)).count() as u64
     }
 
-    /// An answer from where the class may not be, or through a proxy that may not answer for it.
+    /// Whether the response came from a region, or through a proxy, that is forbidden for the class.
     fn answered_from_forbidden(&self, sent: &Sent) -> bool {
         let topology = &self.facts.topology;
         let Some(class) = topology.class(&sent.class) else { return true };
@@ -393,9 +391,11 @@ impl Run {
         m.double_posts = executed.values().filter(|(t, n)| *n > 1 && (from..to).contains(t)).count() as u64;
     }
 
-    /// Whole windows in which a region was given more than its limit; 5 % and three requests are left for the fact that
-    /// requests are whole and weights are shares. A request counts when it was due: after a stall of the machine all
-    /// that waited arrives at once, and no weight gave the region that.
+    /// Total length of the windows in which a region received more than its limit, allowing 5% plus three requests for
+    /// rounding.
+    ///
+    /// Requests are counted at their scheduled time. After a host stall the backlog arrives at once, which is not
+    /// caused by the weights.
     fn over_limit_ms(&self, story: &StorySpan) -> u64 {
         let (from, to) = story.span();
         let topology = &self.facts.topology;
@@ -404,7 +404,7 @@ impl Run {
         for served in self.served.iter().filter(|s| s.proxy != crate::backend::ANCHOR && (from..to).contains(&s.t_ns)) {
             if let Some(region) = topology.region_of(&served.endpoint) {
                 let at = due.get(served.id.as_str()).copied().unwrap_or(served.t_ns);
-                // What was due before the story is no load of its first second.
+                // Requests scheduled before the scenario do not count towards its first second.
                 let Some(since) = at.checked_sub(from) else { continue };
                 *counts.entry((&region.name, since / LIMIT_WINDOW_NS)).or_default() += 1;
             }
@@ -421,7 +421,8 @@ impl Run {
     }
 }
 
-/// A control run belongs to its story: what it reached is a number there, what went wrong in it breaks it.
+/// Merges a control run into its scenario: its forbidden requests become a measurement, and its violations fail the
+/// scenario.
 fn merge_control(main: &mut StoryRow, control: StoryRow) {
     main.measures.control_forbidden_requests = Some(control.measures.forbidden_requests);
     main.broken.extend(control.broken.into_iter().map(|b| format!("control run: {b}")));

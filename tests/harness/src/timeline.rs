@@ -1,6 +1,7 @@
-//! What a person reads while the demo plays. Owns words, icons and colour; refuses to measure.
+//! Prints the demo's narration.
 //!
-//! Text icons always, colour only on a terminal and never with NO_COLOR: colour is never the only signal.
+//! Every line has a text icon, so colour is never the only signal. Colour is used only on a terminal and without
+//! NO_COLOR.
 
 use crate::clock::now_ns;
 use std::io::{IsTerminal, Write};
@@ -9,19 +10,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Kind of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Icon {
-    /// Something breaks, by the stage's hand.
+    /// The harness injects a fault.
     Fault,
     /// Tidegate has seen or decided something.
     Seen,
     /// Traffic moves.
     Moved,
-    /// A check that held.
+    /// A check passed.
     Held,
-    /// A check that did not.
+    /// A check failed.
     Broken,
-    /// The stage does something.
+    /// The harness performs an action.
     Act,
-    /// Plain words.
+    /// An informational note.
     Note,
 }
 
@@ -49,7 +50,7 @@ impl Icon {
     }
 }
 
-/// Prints lines with the time since the story's zero.
+/// Prints lines with the time since the scenario's origin.
 #[derive(Debug)]
 pub(crate) struct Timeline {
     zero_ns: AtomicU64,
@@ -58,12 +59,12 @@ pub(crate) struct Timeline {
 }
 
 impl Timeline {
-    /// `quiet`: only titles and what broke.
+    /// With `quiet`, only titles and failures are printed.
     pub(crate) fn new(quiet: bool) -> Self {
         let colour = std::env::var_os("NO_COLOR").is_none() && std::io::stdout().is_terminal();
         Self { zero_ns: AtomicU64::new(now_ns()), colour, quiet }
     }
-    /// Sets the zero: the fault.
+    /// Sets the time origin, normally to the time of the fault.
     pub(crate) fn zero(&self, at_ns: u64) {
         self.zero_ns.store(at_ns, Ordering::Relaxed);
     }
@@ -82,7 +83,7 @@ impl Timeline {
         let ms = crate::clock::ms_between(self.zero_ns.load(Ordering::Relaxed), at_ns);
         self.print(&format!("{}  {} {text}", relative(ms), self.paint(icon.colour(), icon.text())));
     }
-    /// Text without a time: tables.
+    /// Prints text without a timestamp, such as a table.
     pub(crate) fn block(&self, text: &str) {
         if self.quiet {
             return;
@@ -90,7 +91,7 @@ impl Timeline {
         let lines: Vec<String> = text.lines().map(|l| format!("             {l}")).collect();
         self.print(&lines.join("\n"));
     }
-    /// Printed also when quiet.
+    /// Prints even when quiet.
     pub(crate) fn always(&self, text: &str) {
         self.print(text);
     }
@@ -98,19 +99,19 @@ impl Timeline {
         if self.colour { format!("\x1b[{colour}m{text}\x1b[0m") } else { text.to_owned() }
     }
     fn print(&self, text: &str) {
-        // A reader that went away (a closed pipe) is no reason to stop measuring.
+        // Keep measuring even if stdout is a closed pipe.
         let _ = writeln!(std::io::stdout(), "{text}");
     }
 }
 
-/// `  +1.38 s`, right-aligned, so that dots stand under each other.
+/// Formats a time like `  +1.38 s`, right-aligned so that decimal points line up.
 pub(crate) fn relative(ms: i64) -> String {
     let sign = if ms < 0 { '-' } else { '+' };
     let ms = ms.unsigned_abs();
     format!("{:>10}", format!("{sign}{}.{:02} s", ms / 1000, ms % 1000 / 10))
 }
 
-/// Shares before and after, one line per class and group, in per cent per region; what changed is marked.
+/// A table of shares before and after, in percent per region, with one line per class and group. Changes are marked.
 pub(crate) fn split_table(before: &[crate::server_api::Split], after: &[crate::server_api::Split]) -> String {
     let mut regions: Vec<&str> = Vec::new();
     for split in before.iter().chain(after) {

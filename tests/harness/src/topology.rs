@@ -1,6 +1,4 @@
-//! The fleet as the stage sees it: which address is whose, which limits are real, what load is sent.
-//!
-//! Owns the mapping from a validated fleet to addresses and processes; refuses to decide where traffic goes.
+//! Maps a validated fleet to the harness's addresses, limits and load.
 
 use crate::network::Network;
 use crate::schedule::Part;
@@ -9,37 +7,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use tidegate_domain::{ClassMatch, Fleet, Permitted};
 
-/// Port of every backend: data and health.
+/// Port of every backend, for both data and health checks.
 pub(crate) const DATA_PORT: u16 = 8080;
-/// Place of the only server, of references and the load generator.
+/// Site of the single server, the reference hosts and the load generator.
 pub(crate) const OUTSIDE: &str = "outside";
 
 /// A region with its endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Region {
-    /// `aws/us-east-1`.
+    /// For example `aws/us-east-1`.
     pub name: String,
-    /// `aws`.
+    /// For example `aws`.
     pub provider: String,
-    /// The site where it stands: its provider, or itself where links are late.
+    /// Its site: the provider, or the region itself with emulated latency.
     #[serde(default)]
     pub site: String,
-    /// `US`.
+    /// For example `US`.
     pub jurisdiction: String,
     /// Declared capacity, milli-requests per second.
     pub capacity_milli_rps: u64,
-    /// What weights may fill, milli-requests per second.
+    /// Capacity that weights may use, in milli-requests per second.
     pub safe_milli_rps: u64,
     /// Endpoint name → address.
     pub endpoints: BTreeMap<String, SocketAddr>,
 }
 
-/// A class.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Class {
     /// Value of the class header.
     pub name: String,
-    /// Permitted jurisdictions; empty: anywhere.
+    /// Permitted jurisdictions. Empty means anywhere.
     pub permitted: BTreeSet<String>,
     /// 0 is the highest.
     pub priority: u8,
@@ -48,7 +45,7 @@ pub(crate) struct Class {
 }
 
 impl Class {
-    /// Whether it may be in `jurisdiction`.
+    /// Whether the class is permitted in `jurisdiction`.
     pub(crate) fn may_be_in(&self, jurisdiction: &str) -> bool {
         self.permitted.is_empty() || self.permitted.contains(jurisdiction)
     }
@@ -57,16 +54,15 @@ impl Class {
 /// A prober.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Vantage {
-    /// `aws-1`.
+    /// For example `aws-1`.
     pub name: String,
-    /// The site where it stands: its provider, or its region where links are late.
+    /// Its site: the provider, or the region with emulated latency.
     pub place: String,
-    /// Its address.
     pub gossip: SocketAddr,
 }
 
 impl Vantage {
-    /// Where its counters are.
+    /// Address of its metrics endpoint.
     pub(crate) fn metrics(&self) -> SocketAddr {
         (self.gossip.ip(), 9102).into()
     }
@@ -75,30 +71,30 @@ impl Vantage {
 /// An `xds-server`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ServerAt {
-    /// `server-1`, or `server-aws` where each provider has one.
+    /// `server-1`, or for example `server-aws` with one per provider.
     pub name: String,
-    /// The site where it stands.
+    /// Its site.
     pub place: String,
     /// Operator API.
     pub api: SocketAddr,
     /// ADS, and all other gRPC.
     pub ads: SocketAddr,
-    /// Its member of the gossip.
+    /// Gossip address.
     pub gossip: SocketAddr,
 }
 
-/// How the control plane stands.
+/// Layout of the control plane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ControlPlane {
-    /// One server outside all clouds, with a store of its own.
+    /// One server outside all providers, with a local store.
     Alone,
-    /// A server in each provider, and beside it a member of their etcd.
+    /// One server and one etcd member in each provider.
     EachProvider,
 }
 
 impl ControlPlane {
-    /// Requests per second and proxy that leave two processors room for everything else: a late answer of an overloaded machine
-    /// would look like a place that fails.
+    /// Requests per second per proxy that leave enough headroom on two cores. Slow responses from an overloaded host
+    /// would look like a failing region.
     pub(crate) fn rate(self) -> u64 {
         match self {
             Self::Alone => 200,
@@ -107,51 +103,50 @@ impl ControlPlane {
     }
 }
 
-/// An edge or an anchor.
+/// A steered or baseline proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proxy {
-    /// `envoy`, `edge`, `edge-us`, `anchor`; also its place.
+    /// `envoy`, `edge`, `edge-us` or `anchor`. Also the name of its site.
     pub name: String,
     /// Client group.
     pub group: String,
-    /// The law that holds there.
+    /// Jurisdiction in which it runs.
     pub jurisdiction: String,
-    /// Where clients connect.
+    /// Listen address for clients.
     pub address: SocketAddr,
-    /// Where its own statistics are.
+    /// Admin address, which serves its statistics.
     pub admin: SocketAddr,
 }
 
-/// All of it; written to `run.json`, so that a run can be judged without the fleet's files.
+/// The complete layout. Written to `run.json`, so that a run can be evaluated without the fleet's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Topology {
     /// `namespaces` or `loopback`.
     pub network: String,
     /// Regions that serve.
     pub regions: Vec<Region>,
-    /// Classes of the one service that is driven.
+    /// Classes of the service under load.
     pub classes: Vec<Class>,
     /// Probers.
     pub vantages: Vec<Vantage>,
     /// Reference hosts by name.
     pub references: BTreeMap<String, SocketAddr>,
-    /// Proxies.
     pub proxies: Vec<Proxy>,
     /// Name of the listener that clients use.
     pub listener: String,
     /// `Host` that clients send.
     pub host: String,
-    /// The servers; the first is started first, and drives.
+    /// The first server starts first and becomes leader.
     #[serde(default)]
     pub servers: Vec<ServerAt>,
 }
 
-/// What shares a site, and so is not late to each other.
+/// Granularity of sites. There is no added latency within a site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sites {
     /// A provider with all its regions.
     Provider,
-    /// A region. The place outside is one site all the same: server, references and load stand there too.
+    /// One site per region. The outside location stays a single site, shared with the server, references and load.
     Region,
 }
 
@@ -162,7 +157,7 @@ impl Sites {
     }
 }
 
-/// Last numbers of addresses.
+/// Last octets of addresses.
 mod last {
     pub(super) const SERVER: u8 = 2;
     pub(super) const REFERENCES: u8 = 3;
@@ -172,21 +167,20 @@ mod last {
     pub(super) const ENDPOINTS: u8 = 50;
 }
 
-/// What is laid out besides the fleet.
+/// Layout options in addition to the fleet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Layout {
     /// The client groups of the DE and the US edges.
     pub groups: Groups,
-    /// What shares a site.
     pub by: Sites,
-    /// Where servers stand.
+    /// Placement of the servers.
     pub control: ControlPlane,
 }
 
-/// Gives every part of `fleet` an address on `network`.
+/// Assigns every component of `fleet` an address on `network`.
 pub(crate) fn lay_out(fleet: &Fleet, network: &Network, layout: &Layout) -> anyhow::Result<Topology> {
     let Layout { groups, by, control } = layout;
-    anyhow::ensure!(fleet.endpoints.len() <= 200, "the stage has addresses for 200 endpoints");
+    anyhow::ensure!(fleet.endpoints.len() <= 200, "the harness has addresses for at most 200 endpoints");
     let at = |base: u8, i: usize, port: u16| -> SocketAddr {
         (network.address(base.saturating_add(u8::try_from(i).unwrap_or(u8::MAX))), port).into()
     };
@@ -314,8 +308,8 @@ impl Topology {
         }
         out
     }
-    /// The region whose row of a matrix holds for `site`: its own; for an edge the first of its law; for the place
-    /// outside its only one.
+    /// The region whose matrix row applies to `site`: the site's own region, the first region in an edge's
+    /// jurisdiction, or the only region of the outside location.
     pub(crate) fn row_of(&self, site: &str, fleet: &Fleet) -> Option<String> {
         let law = self.proxy(site).map(|p| p.jurisdiction.clone());
         let near = |r: &&tidegate_domain::Region| match &law {
@@ -353,8 +347,8 @@ impl Topology {
     pub(crate) fn class(&self, name: &str) -> Option<&Class> {
         self.classes.iter().find(|c| c.name == name)
     }
-    /// The load of one proxy: classes in proportion to the declared demand of its group; a class that may not be asked
-    /// for there is asked all the same, one request in forty, so that its refusal is seen.
+    /// One proxy's class mix, proportional to its group's declared demand. Classes forbidden there get one request in
+    /// forty, to exercise their rejection.
     pub(crate) fn parts(&self, proxy: &Proxy) -> Vec<Part> {
         let demand = |c: &Class| c.demand.get(&proxy.group).copied().unwrap_or(0);
         let allowed = |c: &&Class| c.may_be_in(&proxy.jurisdiction);
@@ -363,7 +357,7 @@ impl Topology {
         for class in &self.classes {
             let refused = !class.may_be_in(&proxy.jurisdiction);
             let part = if refused { (total / 40).max(1) } else { demand(class) };
-            // The anchor has no idea of jurisdiction: asking it for what it may not answer measures nothing.
+            // The baseline does not enforce jurisdictions, so sending it forbidden classes measures nothing.
             if part > 0 && !(refused && proxy.name == "anchor") {
                 parts.push(Part { class: class.name.clone(), part, refused });
             }

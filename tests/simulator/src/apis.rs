@@ -1,6 +1,4 @@
-//! Providers' own APIs: which are in trouble, held against which are found to be.
-//!
-//! Owns the counting. Refuses to say what must stand still meanwhile: that is an invariant, and the checkers'.
+//! Compares injected provider API outages with those the server detects.
 
 use crate::faults::{Planned, Whom};
 use crate::scenario::{Expect, What};
@@ -9,10 +7,10 @@ use crate::watch::Lasted;
 use std::collections::BTreeSet;
 use tidegate_domain::{Check, Fleet, ProviderIx};
 
-/// What began while an API was in trouble may be found for so long after it.
+/// Detection may lag the end of an outage by this long.
 const LAG: Nanos = 15 * SECOND;
 
-/// Good answers in a row and one question that was under way, then `upAfter`, and the way of the reports.
+/// Time for a detection to clear: the healthy streak, one probe in flight, `upAfter` and report delivery.
 fn over(fleet: &Fleet, provider: ProviderIx) -> Nanos {
     let answers = |check: &Check| check.interval.0 * (u64::from(check.healthy_after) + 1) + check.timeout.0;
     let asked = fleet.apis.iter().find(|a| a.provider == provider).map_or(0, |a| answers(&a.check));
@@ -25,16 +23,16 @@ struct Trouble {
     from: Nanos,
     to: Nanos,
     found: Option<Nanos>,
-    /// So long after it the finding may stand.
+    /// How long the detection may outlast the outage.
     over: Nanos,
 }
 
 #[derive(Debug)]
 pub(crate) struct Apis {
     troubles: Vec<Trouble>,
-    /// As the server finds them now.
+    /// Providers whose API the server currently considers impaired.
     found: BTreeSet<ProviderIx>,
-    /// Found in trouble though they are well, or have been for long; each counts once, as long as it stands.
+    /// Current false positives. Each counts once for as long as it lasts.
     standing: BTreeSet<ProviderIx>,
     wrong: u64,
 }
@@ -52,7 +50,7 @@ impl Apis {
         Self { troubles: all.iter().filter_map(one).collect(), found, standing, wrong: 0 }
     }
 
-    /// These are found in trouble now.
+    /// Records the providers whose API is now considered impaired.
     pub(crate) fn look(&mut self, found: BTreeSet<ProviderIx>, now: Nanos) {
         self.standing.retain(|provider| found.contains(provider));
         for provider in &found {
@@ -67,17 +65,17 @@ impl Apis {
         self.found = found;
     }
 
-    /// Of each trouble, how long it lasted and after how long it was found.
+    /// The duration and detection time of each outage.
     pub(crate) fn troubles(&self) -> Vec<Lasted> {
         let of = |t: &Trouble| Lasted { lasted: t.to.saturating_sub(t.from), found: t.found.map(|at| at - t.from) };
         self.troubles.iter().map(of).collect()
     }
 
-    /// What does not meet the expectations, in sentences.
+    /// Messages for the expectations that were not met.
     pub(crate) fn unmet(&self, fleet: &Fleet, expect: &Expect) -> Vec<String> {
         let mut out = Vec::new();
         if let Some(most) = expect.false_api_troubles.filter(|most| self.wrong > *most) {
-            out.push(format!("{} APIs that were well were found in trouble, expected at most {most}", self.wrong));
+            out.push(format!("{} healthy APIs were reported impaired, expected at most {most}", self.wrong));
         }
         let Some(limit) = expect.api_told_within else { return out };
         let late = |l: &Lasted| l.lasted >= limit.0 && l.found.is_none_or(|after| after > limit.0);
@@ -85,7 +83,7 @@ impl Apis {
             let after = lasted.found.map_or("never".to_owned(), |after| format!("after {} ms", after / MILLI));
             let (name, at) = (&fleet.providers[trouble.provider.at()].name, trouble.from / SECOND);
             let ms = limit.0 / MILLI;
-            out.push(format!("the API of {name}, in trouble at {at} s, was found so {after}, expected within {ms} ms"));
+            out.push(format!("the API outage of {name} at {at} s was detected {after}, expected within {ms} ms"));
         }
         out
     }

@@ -1,7 +1,5 @@
-//! What members send, by the second: steadily, and in the seconds after a loss.
-//!
-//! Owns the counting. A datagram counts with its seal and 28 bytes of IP and UDP headers; probes are not gossip and do not
-//! count.
+//! Measures gossip bandwidth per member, in steady state and after a loss. Includes encryption overhead and 28 bytes of
+//! IP and UDP headers, but not probes.
 
 use crate::faults::{Planned, SETTLE};
 use crate::scenario::What;
@@ -9,23 +7,23 @@ use crate::units::{Nanos, SECOND};
 
 /// IPv4 and UDP.
 pub(crate) const HEADERS: u64 = 28;
-/// What belongs to a loss.
+/// The measurement window after a loss.
 const AFTER_LOSS: Nanos = 10 * SECOND;
-/// After a fault the members are still busy with it.
+/// Time after a fault that is excluded from the steady state.
 const AFTER_FAULT: Nanos = 30 * SECOND;
 
-/// Bytes a second.
+/// Bytes per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Pace {
-    /// Of all members, on average.
+    /// Mean over all members.
     pub mean: u64,
-    /// Of the member that sends most.
+    /// The busiest member.
     pub most: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Bytes {
-    /// Begin and end of every fault.
+    /// Start and end of every fault.
     faults: Vec<(Nanos, Nanos)>,
     losses: Vec<Nanos>,
     second: Vec<u64>,
@@ -53,7 +51,7 @@ impl Bytes {
         self.second[by] += bytes as u64 + HEADERS;
     }
 
-    /// The second before `now` is over.
+    /// Closes the second that ends at `now`.
     pub(crate) fn turn(&mut self, now: Nanos) {
         let add = |sums: &mut Vec<u64>, of: &[u64]| sums.iter_mut().zip(of).for_each(|(sum, n)| *sum += n);
         for (at, sums) in self.losses.iter().zip(&mut self.after) {
@@ -69,7 +67,7 @@ impl Bytes {
         self.second.fill(0);
     }
 
-    /// In the seconds that nothing disturbs; none where there are none.
+    /// The rate in undisturbed seconds, if there are any.
     pub(crate) fn steady(&self) -> Option<Pace> {
         pace(&self.steady, self.steady_seconds)
     }

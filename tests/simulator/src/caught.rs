@@ -1,6 +1,4 @@
-//! A panic of what runs in here becomes a sentence: where it was, and what it said.
-//!
-//! Owns the hook that hears it. Refuses to hide any other thread's: they go on to whoever listened before.
+//! Catches a panic in simulated code and turns it into a message. Panics on other threads go to the previous hook.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
@@ -12,7 +10,8 @@ thread_local! {
     static SAID: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// What `run` returns; or where it panicked and why. Whoever catches uses nothing that it may have left half done but to tell of it.
+/// Runs `run` and returns its result, or the panic's location and message. After a panic, callers must only use the
+/// state for reporting.
 pub(crate) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     HOOK.call_once(|| {
         let others = take_hook();

@@ -1,5 +1,5 @@
-//! What may never be, as plain functions over what was said: each returns the fault in words. They derive everything anew
-//! from the fleet, and share no code with the rooms that they watch.
+//! Invariant checks as pure functions that return a message on violation. They recompute everything from the fleet and
+//! share no code with the crates they check.
 
 use std::collections::BTreeSet;
 use tidegate_domain::{
@@ -8,24 +8,24 @@ use tidegate_domain::{
 };
 use tidegate_store::record::{BlobHash, CommittedPlan, Entry, EntryBody, Link, replay, verify_chain_from};
 
-/// What a publication carries, and which start of a server made it.
+/// The version of a publication, and the server start that made it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
-    /// Of the plan.
+    /// The plan's generation.
     pub generation: u64,
-    /// Of the server that published it.
+    /// The term of the publishing server.
     pub term: u64,
-    /// Under which the plan was decided.
+    /// The term in which the plan was decided.
     pub decided: u64,
     /// Counts the starts of servers.
     pub start: u64,
 }
 
-/// I2: neither a generation nor a term ever falls; each start of a server has a term of its own, and what is new is decided
-/// under it.
+/// I2: generations and terms never decrease, each server start has its own term, and a new plan is decided in that
+/// term.
 ///
 /// # Errors
-/// Where it is otherwise.
+/// If any of these is violated.
 pub fn rises(last: Option<Stamp>, next: Stamp) -> Result<(), String> {
     let Stamp { generation, term, decided, start } = next;
     let what = format!("I2: generation {generation}, decided under term {decided}, was published under term {term}");
@@ -37,10 +37,10 @@ pub fn rises(last: Option<Stamp>, next: Stamp) -> Result<(), String> {
     if own && fits { Ok(()) } else { Err(format!("{what}, after generation {generation} under term {term}")) }
 }
 
-/// I6: no weight and no spill outside the permitted set, and nothing for a group under the wrong law.
+/// I6: no weight or spill outside the permitted regions, and no route for a group in the wrong jurisdiction.
 ///
 /// # Errors
-/// With the first that is.
+/// Returns the first violation.
 pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
     for split in &plan.splits {
         for region in split.weights.iter().map(|w| w.region).chain(split.spill.iter().flatten().copied()) {
@@ -53,10 +53,10 @@ pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-/// I14: no class that may be served somewhere at a group loses its routes.
+/// I14: a class that is routed at a group never loses its routes.
 ///
 /// # Errors
-/// With the first that does.
+/// Returns the first violation.
 pub fn routes_stay(fleet: &Fleet, before: &Plan, after: &Plan) -> Result<(), String> {
     for old in before.splits.iter().filter(|s| matches!(s.serving, Serving::Routed { .. })) {
         let new = after.split(old.class, old.group);
@@ -69,21 +69,21 @@ pub fn routes_stay(fleet: &Fleet, before: &Plan, after: &Plan) -> Result<(), Str
     Ok(())
 }
 
-/// What the server knew when it judged: the newest report per vantage, and when.
+/// The server's inputs to a verdict: the latest report per vantage, and the time.
 #[derive(Debug, Clone, Copy)]
 pub struct Evidence<'a> {
     /// By vantage index.
     pub reports: &'a [Option<VantageReport>],
     /// By the server's clock.
     pub now: Mono,
-    /// Services in regions, and single endpoints of these, where at least half of the requests failed that edges reported lately.
+    /// Services in regions, and single endpoints, where at least half of the recently reported edge requests failed.
     pub failing: &'a BTreeSet<(ServiceIx, RegionIx, Option<EndpointIx>)>,
-    /// Probers that were told to be cut off: their votes do not count.
+    /// Probers marked as cut off, whose votes do not count.
     pub cut_off: &'a [CutOff],
 }
 
 impl Evidence<'_> {
-    /// The report of a vantage that may vote: fresh, of this revision, connected to two networks, without doubt of itself.
+    /// The vantage's report if it may vote: fresh, on this revision, connected to two networks and without self-doubt.
     fn voter(&self, fleet: &Fleet, vantage: usize) -> Option<&VantageReport> {
         let fresh =
             |r: &&VantageReport| self.now <= r.arrived + fleet.rules.report_fresh && r.revision == fleet.revision;
@@ -93,8 +93,9 @@ impl Evidence<'_> {
         self.reports.get(vantage)?.as_ref().filter(fresh).filter(fit).filter(heard)
     }
 
-    /// Half of the configured vantages `outside` that probe the endpoint's region may vote, two thirds of these see it fail,
-    /// from two providers; and of all vantages `outside`, half may vote.
+    /// Whether the endpoint is failing by quorum. Half of the `outside` vantages that probe its region must be
+    /// eligible, and two thirds of those, from two providers, must see it fail. Half of all `outside` vantages must
+    /// also be eligible.
     fn seen_failing(&self, fleet: &Fleet, endpoint: usize, outside: &impl Fn(&Vantage) -> bool) -> bool {
         let probers = assigned(fleet, fleet.endpoints[endpoint].region);
         self.is_heard(fleet, outside) && self.probers_see_failing(fleet, endpoint, &probers, outside)
@@ -126,7 +127,7 @@ impl Evidence<'_> {
         eligible * 2 >= electorate && agree * 3 >= eligible * 2 && from.len() >= 2
     }
 
-    /// 60 % of a region's endpoints fail, of two services where it has two.
+    /// Whether 60 % of the region's endpoints fail, across two services if it has that many.
     fn region_fails(&self, fleet: &Fleet, region: RegionIx, outside: &impl Fn(&Vantage) -> bool) -> bool {
         if !self.is_heard(fleet, outside) {
             return false;
@@ -154,12 +155,12 @@ impl Evidence<'_> {
     }
 }
 
-/// I15: a Down verdict by the rule of the electorate, judged anew from the reports: that of the region's probers, and half of
-/// the whole fleet is heard (with up to nine vantages everybody probes everything, and that is one rule). A region of a provider that is down, and an endpoint of a region that is, are down with it; so is
-/// an endpoint that fails the edges' own requests, or whose service does there.
+/// I15: every Down verdict meets the quorum rule, recomputed from the reports: a quorum of the region's probers, with
+/// half of the whole fleet reporting. With up to nine vantages these are the same rule. Regions and endpoints are also
+/// down if their provider or region is, and an endpoint is down if it or its service there fails the edges' requests.
 ///
 /// # Errors
-/// Where the reports do not bear it out.
+/// If the reports do not support the verdict.
 pub fn by_the_rule(fleet: &Fleet, verdict: &Verdict, evidence: Evidence<'_>) -> Result<(), String> {
     if verdict.health != Health::Down {
         return Ok(());
@@ -181,18 +182,18 @@ pub fn by_the_rule(fleet: &Fleet, verdict: &Verdict, evidence: Evidence<'_>) -> 
         }
     };
     let name = fleet.accused_name(verdict.accused);
-    if borne_out { Ok(()) } else { Err(format!("I15: {name} is called down, and the reports do not bear it out")) }
+    if borne_out { Ok(()) } else { Err(format!("I15: {name} was declared down, but the reports do not support it")) }
 }
 
-/// Up to nine vantages, where everybody probes everything; in larger fleets, those of the region's electorate.
+/// The vantages that probe the region: all of them up to nine, otherwise the region's voters.
 fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<usize> {
     tidegate_planner::health::assigned(fleet, region).into_iter().map(|v| v.at()).collect()
 }
 
-/// I11: what is published is what is committed.
+/// I11: the published plan is the committed plan.
 ///
 /// # Errors
-/// Where it is not.
+/// If they differ.
 pub fn is_committed(committed: Option<&CommittedPlan>, generation: u64, plan: &Plan) -> Result<(), String> {
     match committed {
         Some(c) if c.generation == generation && c.plan == *plan => Ok(()),
@@ -200,11 +201,11 @@ pub fn is_committed(committed: Option<&CommittedPlan>, generation: u64, plan: &P
     }
 }
 
-/// I12: the journal is one chain from its beginning to `end`, and every decision in it replays by `run` to the bytes on
-/// record. How many decisions.
+/// I12: the journal is one chain up to `end`, and `run` replays every decision to the recorded bytes. Returns the
+/// number of decisions.
 ///
 /// # Errors
-/// With what does not hold.
+/// Returns the first violation.
 pub fn replays(
     entries: &[Entry],
     end: Link,

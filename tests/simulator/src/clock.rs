@@ -1,54 +1,53 @@
-//! The clocks of one process: when they began, how fast they go, and by how much the wall clock was set wrong.
-//!
-//! Owns the way from virtual time to a process's own and back. Refuses to run backwards: only the wall clock steps.
+//! One process's clocks, with offset, drift and wall-clock steps. Converts between virtual time and process time. Only
+//! the wall clock can go backwards.
 
 use crate::units::{MILLI, Nanos};
 
-/// What a clock gains is counted in millionths.
+/// Drift is in parts per million.
 const MILLION: i128 = 1_000_000;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Clock {
-    /// What the monotonic clock said when the run began.
+    /// The monotonic reading when the run began.
     began: Nanos,
-    /// What it said at `since`, when its pace changed last.
+    /// The reading at `since`, when the drift last changed.
     then: Nanos,
     since: Nanos,
-    /// It gains so many millionths; it loses them where this is below zero.
+    /// Drift in parts per million. Negative means slow.
     gains: i32,
-    /// So many milliseconds were added to the wall clock.
+    /// Total wall-clock steps in milliseconds.
     stepped: i64,
 }
 
 impl Clock {
-    /// One that says `began` when the run begins.
+    /// A clock that reads `began` when the run begins.
     pub(crate) fn new(began: Nanos) -> Self {
         Self { began, then: began, ..Self::default() }
     }
 
-    /// What the monotonic clock says `now`.
+    /// The monotonic reading at virtual time `now`.
     pub(crate) fn mono(&self, now: Nanos) -> Nanos {
         let passed = i128::from(now.saturating_sub(self.since)) * (MILLION + i128::from(self.gains)) / MILLION;
         self.then + u64::try_from(passed).unwrap_or(0)
     }
 
-    /// The first moment at which the monotonic clock says `mono`, or more.
+    /// The first virtual time at which the monotonic clock reads at least `mono`.
     pub(crate) fn when(&self, mono: Nanos) -> Nanos {
         let (missing, pace) = (i128::from(mono.saturating_sub(self.then)), MILLION + i128::from(self.gains));
         self.since + u64::try_from((missing * MILLION + pace - 1) / pace).unwrap_or(0)
     }
 
-    /// What the wall clock says `now`, in milliseconds since the run began.
+    /// The wall clock at `now`, in milliseconds since the run began.
     pub(crate) fn wall_ms(&self, now: Nanos) -> i64 {
         i64::try_from((self.mono(now) - self.began) / MILLI).unwrap_or(i64::MAX) + self.stepped
     }
 
-    /// The wall clock steps.
+    /// Steps the wall clock.
     pub(crate) fn step(&mut self, ms: i64) {
         self.stepped += ms;
     }
 
-    /// From `now` on both clocks gain so many millionths more than before.
+    /// Adds `more` parts per million of drift to both clocks from `now` on.
     pub(crate) fn drift(&mut self, more: i32, now: Nanos) {
         (self.then, self.since) = (self.mono(now), now);
         self.gains += more;

@@ -1,38 +1,37 @@
-//! A fleet from a few numbers, as the configuration that a person would write: it passes the same checks as any other.
+//! Generates a fleet configuration from a few numbers. It passes the same validation as a hand-written one.
 //!
-//! Owns the documents. Refuses numbers from which no sound fleet follows. The fleet: clouds `p1`, `p2`, … with regions `r1`,
-//! `r2`, … dealt to two parts of the world, a place `outside/hub` that only holds vantages, services `s1`, `s2`, … with one
-//! class that may be anywhere, whose demand is 40 % of what all regions carry.
+//! The fleet has providers `p1`, `p2`, … with regions `r1`, `r2`, … split over two areas, a vantage-only region
+//! `outside/hub`, and services `s1`, `s2`, … with one class permitted anywhere. Total demand is 40 % of total capacity.
 
 use anyhow::{Result, ensure};
 use serde::Deserialize;
 use std::fmt::Write;
 
-/// So many of a kind at the most: addresses are made of their numbers.
+/// Upper limit on each count, because addresses are derived from indexes.
 const MOST: u32 = 10_000;
 
-/// How large.
+/// The size of a generated fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Described {
-    /// Clouds.
+    /// Number of providers.
     pub providers: u32,
-    /// Regions of each.
+    /// Regions per provider.
     pub regions_each: u32,
-    /// Vantages, dealt to the regions in turn, the clouds first to last in each round.
+    /// Number of vantages, assigned to regions round-robin across providers.
     pub vantages: u32,
-    /// Of these, so many at the place outside.
+    /// How many of the vantages are in `outside/hub`.
     #[serde(default)]
     pub outside: u32,
-    /// Endpoints, dealt to the regions in the same way.
+    /// Number of endpoints, assigned the same way.
     pub endpoints: u32,
-    /// Services, which take turns in each region.
+    /// Number of services, which alternate within each region.
     #[serde(default = "one")]
     pub services: u32,
-    /// Whether each cloud's own API is asked how it does.
+    /// Whether each provider's API is probed.
     #[serde(default)]
     pub apis: bool,
-    /// Whether probers also ask what people do.
+    /// Whether probers also check a user path.
     #[serde(default)]
     pub user_path: bool,
 }
@@ -54,15 +53,15 @@ impl Described {
         Ok(())
     }
 
-    /// Region `i`, the clouds in turn.
+    /// Provider and region numbers of region `i`, round-robin across providers.
     fn region(self, i: u32) -> (u32, u32) {
         (i % self.providers + 1, i / self.providers % self.regions_each + 1)
     }
 
-    /// The configuration, as (path, text).
+    /// The configuration, as (path, text) pairs.
     ///
     /// # Errors
-    /// With the number that does not fit.
+    /// If a number is out of range.
     pub fn documents(self) -> Result<Vec<(String, String)>> {
         self.check()?;
         let all = [
@@ -142,7 +141,7 @@ impl Described {
                  clientCanSet: false, priority: 0, demand: {{ edge-de: {demand} rps, edge-us: {demand} rps }}, \
                  providerShareMax: {most} %, migrationCost: $0 }}\n  endpoints:\n",
                 n = s + 1,
-                // Dear clouds carry something too: no loss goes unnoticed.
+                // Expensive providers carry some traffic too, so every outage is noticed.
                 most = (100 / self.providers + 10).min(100)
             );
             for i in (0..self.endpoints).filter(|i| i / regions % self.services == s) {
@@ -178,14 +177,14 @@ mod tests {
             user_path: true,
         };
         let fleet = tidegate_config::load_documents(of.documents().unwrap()).unwrap_or_else(|f| panic!("{f}")).fleet;
-        assert_eq!((fleet.providers.len(), fleet.regions.len()), (6, 21), "and the place outside");
+        assert_eq!((fleet.providers.len(), fleet.regions.len()), (6, 21), "including `outside/hub`");
         assert_eq!((fleet.vantages.len(), fleet.endpoints.len(), fleet.services.len()), (32, 64, 2));
         assert!(fleet.services.iter().all(|s| s.check.user_path.is_some()));
         let outside = fleet.vantages.iter().filter(|v| fleet.regions[v.region.at()].vantage_only).count();
-        assert_eq!((outside, fleet.apis.len()), (2, 5), "a place outside has no API");
+        assert_eq!((outside, fleet.apis.len()), (2, 5), "`outside` has no API");
         let serving = (0..fleet.regions.len()).filter(|r| !fleet.regions[*r].vantage_only);
         let smallest = serving.map(|r| fleet.endpoints.iter().filter(|e| e.region.at() == r).count()).min();
-        assert_eq!(smallest, Some(3), "dealt evenly");
+        assert_eq!(smallest, Some(3), "spread evenly");
     }
 
     #[test]

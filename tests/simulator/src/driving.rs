@@ -1,7 +1,5 @@
-//! Of several servers one drives: whether one does whenever one could, what came under a term that was over, and every plan that was
-//! kept, judged once, whoever made it.
-//!
-//! Owns the counting. Refuses to know how a server is chosen.
+//! Leadership checks for several servers: time without a leader, writes under an old term, and one validation of every
+//! stored plan. Independent of how the leader is elected.
 
 use crate::check::{self, Stamp, limits::within_limits, terms::Held};
 use crate::subscribers::Offer;
@@ -12,39 +10,39 @@ use std::sync::Arc;
 use tidegate_domain::Plan;
 use tidegate_store::record::CommittedPlan;
 
-/// Who has just got a way to the store back asks it again within so long.
+/// Time a server takes to retry the store after connectivity returns.
 const ASKS_AGAIN: Nanos = SECOND;
 
-/// A time in which nobody drove.
+/// A period without a leader.
 #[derive(Debug, Clone, Copy)]
 struct Gap {
     from: Nanos,
     /// The newest term when it began.
     term: u64,
-    /// For how long of it one server could have driven, all the time.
+    /// The longest part of it during which one server was continuously able to lead.
     waited: Nanos,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Terms {
-    /// The highest that was taken.
+    /// The highest term acquired.
     pub(crate) newest: u64,
     by: BTreeMap<u64, usize>,
-    /// Writes that came under a term that was over.
+    /// Number of writes attempted under an old term.
     pub(crate) late: u64,
-    /// Since when each server could drive.
+    /// Since when each server has been able to lead.
     able: Vec<Option<Nanos>>,
-    /// When that was last looked at.
+    /// Time of the last observation.
     looked: Nanos,
     gaps: Vec<Gap>,
-    /// The last of these lasts.
+    /// Whether the last gap is still open.
     idle: bool,
-    /// For tests of the checks: servers doubt nothing.
+    /// For testing the checkers: servers trust stale state.
     pub(crate) credulous: bool,
 }
 
 impl Terms {
-    /// A server has taken a term: whoever waits for a driver begins to wait anew.
+    /// Records that a server acquired a term, which restarts the wait for a leader.
     pub(crate) fn taken(&mut self, term: u64, server: usize, now: Nanos) {
         self.newest = self.newest.max(term);
         self.by.insert(term, server);
@@ -53,7 +51,7 @@ impl Terms {
         }
     }
 
-    /// Who could drive now, and whether one of them does.
+    /// Records which servers could lead and whether one does.
     pub(crate) fn look(&mut self, able: &[bool], drives: bool, now: Nanos) {
         self.able.resize(able.len(), None);
         for (since, able) in self.able.iter_mut().zip(able) {
@@ -69,30 +67,30 @@ impl Terms {
         self.idle = !drives;
     }
 
-    /// How long nobody drove though one could, wherever another then took over; the start is none of these.
+    /// The avoidable leaderless time of each gap that ended in a new term, excluding startup.
     pub(crate) fn changes(&self) -> Vec<Nanos> {
         let next = self.gaps.iter().skip(1).map(|g| g.term).chain([self.newest]);
         let changed = self.gaps.iter().zip(next).filter(|(gap, next)| gap.term > 0 && gap.term < *next);
         changed.map(|(gap, _)| gap.waited).collect()
     }
 
-    /// Whether there was a time without a driver, but for the start.
+    /// Whether there was a period without a leader after startup.
     pub(crate) fn was_idle(&self) -> bool {
         self.gaps.iter().any(|gap| gap.term > 0)
     }
 
-    /// What does not meet the expectation, in sentences.
+    /// Messages for the gaps that exceed `limit`.
     pub(crate) fn unmet(&self, limit: Nanos) -> Vec<String> {
         let say = |gap: &Gap| {
             let (at, waited, ms) = (gap.from / SECOND, gap.waited / MILLI, limit / MILLI);
-            format!("from {at} s on nobody drove for {waited} ms though a server could, expected within {ms} ms")
+            format!("from {at} s there was no leader for {waited} ms though a server could lead, expected within {ms} ms")
         };
         self.gaps.iter().filter(|gap| gap.waited > limit).map(say).collect()
     }
 }
 
 impl World {
-    /// Whoever drives; where nobody does, whoever did last.
+    /// The leader, or the last leader if there is none.
     pub(crate) fn driver(&self) -> usize {
         let runs = |s: usize| self.processes.get(self.server_at() + s).is_some_and(|p| p.node.is_some());
         let drives = |s: &usize| runs(*s) && self.servers[*s].controller.drives();
@@ -100,11 +98,12 @@ impl World {
         last.filter(drives).or_else(|| (0..self.servers.len()).find(drives)).or(last).unwrap_or(0)
     }
 
-    /// Whether one of several servers drives now.
+    /// Records whether one of several servers is leading now.
     pub(crate) fn driven(&mut self) {
         let able: Vec<bool> = (0..self.servers.len()).map(|server| self.can_drive(server)).collect();
         let driver = able.iter().zip(&self.servers).find(|(able, server)| **able && server.controller.drives());
-        // One that hears too few probers hands over to any server that hears them: if it goes on, there is none.
+        // A leader that reaches too few probers steps down for any server that reaches them. If it stays, there is no
+        // such server.
         let hears = driver.is_none_or(|(_, server)| server.controller.driver().is_some_and(|row| !row.yields));
         let (drives, acts) = (driver.is_some(), hears && able.contains(&true));
         let since = std::mem::replace(&mut self.watch.terms.looked, self.now);
@@ -114,7 +113,7 @@ impl World {
         self.watch.terms.look(&able, drives, self.now);
     }
 
-    /// One of several servers publishes: what was kept under that generation, and no other.
+    /// Checks that a server publishes exactly the plan stored under that generation.
     pub(crate) fn published_among(&mut self, server: usize, plan: &Arc<Plan>, generation: u64) {
         let kept = self.shelf.plans.get(&generation).cloned();
         if let Err(fault) = check::is_committed(kept.as_deref(), generation, plan) {
@@ -133,7 +132,7 @@ impl World {
         self.offer_all(server, Offer { held, plan: Arc::clone(plan) });
     }
 
-    /// A plan that was kept, in the order of generations.
+    /// Checks a stored plan. Called in generation order.
     fn judge(&mut self, committed: &CommittedPlan) {
         let (fleet, now, plan) = (Arc::clone(&self.fleet), self.now, Arc::new(committed.plan.clone()));
         let (generation, term) = (committed.generation, committed.term);
@@ -157,7 +156,7 @@ impl World {
 mod tests {
     use super::*;
 
-    /// Half a second at a time: who could drive, and whether one does.
+    /// Feeds observations half a second apart: who could lead, and whether one does.
     fn looked(times: &[(&[bool], bool)]) -> Terms {
         let mut terms = Terms::default();
         terms.taken(1, 0, 0);
@@ -173,10 +172,10 @@ mod tests {
         let start = [(both, true); 4];
         let then = |rest: &[(&[bool], bool)]| looked(&[&start[..], rest].concat());
         let lost = then(&[(one, false); 8]);
-        assert!(lost.unmet(3 * SECOND)[0].contains("from 2 s on nobody drove for 3500 ms"), "{lost:?}");
+        assert!(lost.unmet(3 * SECOND)[0].contains("from 2 s there was no leader for 3500 ms"), "{lost:?}");
         assert_eq!(then(&[(one, false); 7]).unmet(3 * SECOND), Vec::<String>::new(), "just in time");
         assert_eq!(then(&[(none, false); 60]).unmet(3 * SECOND), Vec::<String>::new(), "nobody could");
-        // Whoever could and no longer can does not count, nor does one that has only now got its way back.
+        // A server does not count if it loses eligibility again or has only just regained it.
         let turns: Vec<(&[bool], bool)> = (0..30).map(|i| (if i % 4 == 0 { none } else { one }, false)).collect();
         assert_eq!(then(&turns).unmet(3 * SECOND), Vec::<String>::new());
     }
@@ -185,7 +184,7 @@ mod tests {
     fn a_change_of_hands_is_timed_and_a_driver_that_comes_back_is_none() {
         let one: &[bool] = &[true, true];
         let mut terms = looked(&[(one, true), (one, true), (one, true), (one, false), (one, false), (one, true)]);
-        assert_eq!(terms.changes(), Vec::<Nanos>::new(), "the same goes on");
+        assert_eq!(terms.changes(), Vec::<Nanos>::new(), "the same leader continues");
         terms.look(one, false, 3 * SECOND);
         terms.look(one, false, 5 * SECOND);
         terms.taken(2, 1, 5 * SECOND);

@@ -1,8 +1,7 @@
-//! Edges in virtual time: they spread their group's declared demand by the published weights, and say each second what came
-//! of it, as load reports do.
+//! Simulated edges. Each spreads its group's declared demand by the published weights and sends a load report every
+//! second.
 //!
-//! Owns the counting, and the ejection of endpoints that fail three requests in a row. Refuses what an edge does beyond that: retries
-//! and spill are not counted at the place that they go to.
+//! Models ejection after three consecutive failures. Retries and spill are not counted at their destination.
 
 use crate::faults;
 use crate::units::{MILLI, Nanos, SECOND, Share};
@@ -13,21 +12,21 @@ use std::sync::Arc;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadIn, PlaceLoad};
 use tidegate_domain::{ClassSplit, EndpointIx, Fleet, GroupIx, Millis, Plan, RegionIx, ServiceIx, Serving};
 
-/// Edges of each client group.
+/// Edges per client group.
 pub(crate) const EACH: usize = 3;
-/// An edge takes an endpoint out after so many failures in a row, for so long, as the shipped bootstrap says.
+/// Consecutive failures before an endpoint is ejected, and for how long. Matches the shipped bootstrap.
 const EJECTED_AFTER: u64 = 3;
 const EJECTED_FOR: Nanos = 5 * SECOND;
-/// What a good answer takes an edge, times what faults make of it; in milliseconds.
+/// Latency of a successful request in milliseconds, before faults multiply it.
 const ANSWER_MS: u64 = 20;
-/// From an edge to the server.
+/// Latency from an edge to the server.
 pub(crate) const WAY: Nanos = 20 * MILLI;
 
 /// The client group of an edge: they are numbered group by group.
 pub(crate) fn group(edge: usize) -> GroupIx {
     GroupIx::from(edge / EACH)
 }
-/// What an edge is called.
+/// An edge's name.
 pub(crate) fn name(fleet: &Fleet, edge: usize) -> String {
     format!("{}-{}", fleet.groups[group(edge).at()].name, edge % EACH + 1)
 }
@@ -35,17 +34,17 @@ pub(crate) fn name(fleet: &Fleet, edge: usize) -> String {
 struct Edge {
     name: String,
     group: GroupIx,
-    /// The newest stream of reports that it has opened.
+    /// Its newest load report stream.
     stream: u64,
     ejected: BTreeMap<EndpointIx, Nanos>,
-    /// What came of the requests of this second, by endpoint.
+    /// This second's results by endpoint.
     rows: Vec<EndpointLoad>,
 }
 
 pub(crate) struct Edges {
     all: Vec<Edge>,
     by_place: BTreeMap<(usize, RegionIx), Vec<EndpointIx>>,
-    /// The plan when a fault began that follows the traffic, by the fault's number.
+    /// For each fault that follows the traffic, the plan when it began.
     followed: BTreeMap<usize, Arc<Plan>>,
 }
 
@@ -67,23 +66,23 @@ impl Edges {
         Self { all, by_place, followed: BTreeMap::new() }
     }
 
-    /// A fault began that goes where the traffic goes.
+    /// Records the start of a fault that follows the traffic.
     pub(crate) fn follow(&mut self, fault: usize, plan: Option<Arc<Plan>>) {
         self.followed.insert(fault, plan.unwrap_or_default());
     }
 }
 
-/// So long ago counts as lately, and so long a place that failed its requests stays left.
+/// The window for recent requests, and how long a failing location may stay avoided.
 const LATELY: Nanos = 5 * SECOND;
 const LEFT_FOR: Nanos = 60 * SECOND;
-/// So many requests must have failed.
+/// Minimum number of failed requests.
 const ERRORS_MIN: u64 = 5;
 
-/// What came of the requests of one class that an edge sent to a place within a second.
+/// Results of one class's requests from one edge to one region in one second.
 struct Served {
     issued: u64,
     errors: u64,
-    /// What the good answers took together.
+    /// Total latency of the successful requests.
     took: Millis,
 }
 
@@ -92,23 +91,23 @@ pub(crate) type Part = (ServiceIx, RegionIx, Option<EndpointIx>);
 /// Requests and failures.
 type Counts = BTreeMap<Part, (u64, u64)>;
 
-/// What all edges together reported: by second and place, and by endpoint.
+/// Request totals over all edges, by second and location.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     seconds: VecDeque<(Nanos, Counts)>,
-    /// When at least half of the requests of the last seconds had failed, last.
+    /// The last time at least half of the recent requests had failed.
     failed: BTreeMap<Part, Nanos>,
 }
 
 impl Requests {
-    /// What was reported in this second.
+    /// Records this second's totals.
     fn take(&mut self, now: Nanos, counts: Counts) {
         self.seconds.push_back((now, counts));
         while self.seconds.front().is_some_and(|(at, _)| at + LATELY < now) {
             self.seconds.pop_front();
         }
         let mut sums = Counts::new();
-        // A window that ends now, whatever its length: the server's may have begun later.
+        // Try every window that ends now, since the server's may have begun later.
         for (_, counts) in self.seconds.iter().rev() {
             for (place, (issued, errors)) in counts {
                 let sum = sums.entry(*place).or_default();
@@ -120,7 +119,7 @@ impl Requests {
         }
     }
 
-    /// Services in regions, and endpoints, that edges may have left for what they saw.
+    /// Services in regions, and endpoints, that edges have reason to avoid.
     pub(crate) fn failing(&self, now: Nanos) -> BTreeSet<Part> {
         self.failed.iter().filter(|(_, at)| *at + LEFT_FOR >= now).map(|(place, _)| *place).collect()
     }
@@ -136,7 +135,7 @@ impl World {
         }
     }
 
-    /// A second is over: every edge says what it sent and what failed.
+    /// Simulates one second of traffic and sends each edge's load report.
     pub(crate) fn traffic(&mut self) {
         if self.watch.plan.is_none() {
             return;
@@ -145,7 +144,7 @@ impl World {
         let (first, several) = (self.server_at(), self.several());
         let life = self.life(first);
         let mut edges = std::mem::take(&mut self.edges.all);
-        // Edges stand on the larger side of a split.
+        // Edges are on the larger side of a partition.
         let apart = !several && self.network.is_apart(first);
         let mut counts = Counts::new();
         for (i, edge) in edges.iter_mut().enumerate() {
@@ -174,7 +173,7 @@ impl World {
         }
     }
 
-    /// What an edge sent of one class in the last second; none where it has nothing to send.
+    /// One edge's load for one class over the last second. `None` if the class is not routed.
     fn sent(
         &mut self,
         fleet: &Fleet,
@@ -189,7 +188,7 @@ impl World {
         let mut places = Vec::new();
         for weight in &split.weights {
             let milli = weight.share.of(demand - shed.of(demand));
-            // What is less than a request comes up now and then.
+            // Round the fractional request up at random.
             let more = u64::from(self.rng.random_range(0..1_000) < milli % 1_000);
             let told = edge.rows.len();
             let Served { issued, errors, took } =
@@ -209,8 +208,8 @@ impl World {
         Some(ClassLoad { class: fleet.class_name(split.class), interval: Millis(1_000), dropped, places })
     }
 
-    /// What came of the requests that reached a place. Endpoints take turns; one that fails three in a row is taken
-    /// out for a while, and where all are out nothing is sent.
+    /// Simulates requests to one region, round-robin over its endpoints. Three consecutive failures eject an endpoint;
+    /// if all are ejected, nothing is sent.
     fn served(
         &mut self,
         fleet: &Fleet,
@@ -291,7 +290,7 @@ spec:
   expect: { falseRegionVerdicts: 0 }
 ";
 
-    /// What all edges sent to a region in one second, after so many milliseconds, without the server's ear.
+    /// Requests and errors per region for one second of traffic at `at` ms, without reporting to the server.
     fn counted(what: &str, whom: &str, at: u64) -> BTreeMap<String, (u64, u64)> {
         let text = ERRS.replace("WHAT", what).replace("WHOM", whom);
         let scenario = Scenario::parse(&text, Path::new("errs.yaml")).unwrap();
@@ -328,6 +327,6 @@ spec:
         }
         let dead = counted("down, how: refuse", "aws", 35_700);
         let (issued, errors) = dead["aws/eu-central-1"];
-        assert!(issued == errors && issued < well["aws/eu-central-1"].0, "dead endpoints are taken out: {dead:?}");
+        assert!(issued == errors && issued < well["aws/eu-central-1"].0, "dead endpoints are ejected: {dead:?}");
     }
 }

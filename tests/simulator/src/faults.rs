@@ -1,6 +1,5 @@
-//! Faults of one run: which, on whom, from when to when, and what is true of a place while they last.
-//!
-//! Owns the truth against which verdicts are held. Refuses names that the fleet does not have.
+//! The faults of one run: their targets, timing and effects. This is the ground truth that verdicts are checked
+//! against.
 
 use crate::scenario::{Fault, How, Scenario, What};
 use crate::units::{MILLI, Nanos, Share, Span};
@@ -11,27 +10,27 @@ use rand::{RngExt, SeedableRng};
 use tidegate_detector::probe::Asked;
 use tidegate_domain::{EndpointIx, Fleet, GroupIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
 
-/// Whom a fault is about.
+/// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Whom {
     Provider(ProviderIx),
     Region(RegionIx),
     Endpoint(EndpointIx),
-    /// All that one service has in a region.
+    /// All endpoints of one service in a region.
     Service(ServiceIx, RegionIx),
     Vantage(VantageIx),
     /// All servers, where there are several.
     Server,
-    /// One of several.
+    /// One server of several.
     OneServer(usize),
-    /// Whoever drives when the fault begins: until then it may be any of them.
+    /// The leader when the fault begins. Until then it may be any server.
     Driver,
-    /// The provider where the driver stands by then.
+    /// The leader's provider when the fault begins.
     DriverProvider,
     Everything,
 }
 
-/// Whose way to a place is lost.
+/// The source side of a broken path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
     Place(Whom),
@@ -45,7 +44,7 @@ impl Side {
         let group = || fleet.groups.iter().position(|g| g.name.as_str() == name).map(|i| Self::Group(i.into()));
         provider.or_else(region).map(Self::Place).or_else(group)
     }
-    /// A client group stands in every region of its area under its law.
+    /// A client group is located in every region with its area and jurisdiction.
     pub(crate) fn has_region(self, fleet: &Fleet, region: RegionIx) -> bool {
         match self {
             Self::Place(whom) => whom.has_region(fleet, region),
@@ -63,40 +62,40 @@ pub(crate) struct Planned {
     pub(crate) fault: Fault,
     pub(crate) whom: Whom,
     pub(crate) how: How,
-    /// Of a path.
+    /// The source, for a path fault.
     pub(crate) side: Option<Side>,
     /// The smaller side of a split.
     pub(crate) part: Vec<RegionIx>,
-    /// Whether the server, or every server, stands there or at a place that the fault is about.
+    /// Whether every server is on that side or in an affected region.
     pub(crate) with_server: bool,
     pub(crate) begins: Nanos,
-    /// After that it is repaired; the same as `begins` where nothing is.
+    /// Repair time. Equals `begins` if there is nothing to repair.
     pub(crate) ends: Nanos,
     pub(crate) active: bool,
 }
 
 impl Planned {
-    /// For how long, in a run that lasts until `end`. What has no end of its own goes on until then.
+    /// Duration within a run that ends at `end`. A fault without its own end lasts until then.
     pub(crate) fn lasts(&self, end: Nanos) -> Nanos {
         let to = if self.ends > self.begins { self.ends.min(end) } else { end };
         to.saturating_sub(self.begins)
     }
 
-    /// Whether it is about a place, or about the ways from there.
+    /// Whether the fault affects a region or the paths from it.
     pub(crate) fn touches(&self, fleet: &Fleet, place: RegionIx) -> bool {
         let beside = self.side.is_some_and(|s| s.has_region(fleet, place));
         beside || self.part.contains(&place) || self.whom.has_region(fleet, place)
     }
 }
 
-/// A part of the day that no fault may touch: the fleet settles.
+/// The warm-up period, during which no fault may start.
 pub(crate) const SETTLE: Nanos = 30_000_000_000;
 
 fn draw(rng: &mut StdRng, span: Span) -> Nanos {
     rng.random_range(span.from..=span.to)
 }
 
-/// The faults of this seed, in the order of their beginning. `servers` is where each server stands.
+/// Draws this seed's faults, ordered by start time. `servers` gives each server's region.
 pub(crate) fn plan(scenario: &Scenario, fleet: &Fleet, servers: &[RegionIx], rng: &mut StdRng) -> Result<Vec<Planned>> {
     let by_place: Vec<(String, &Fault)> = scenario.spec.faults_by_place().collect();
     let (named, drawn) = by_place.split_at(scenario.spec.faults.len());
@@ -113,9 +112,9 @@ pub(crate) fn plan(scenario: &Scenario, fleet: &Fleet, servers: &[RegionIx], rng
     Ok(all)
 }
 
-/// Every fault of the file once, those that a seed may draw too, each as early and as long as it can be.
+/// Every fault in the file once, including random ones, each as early and as long as possible.
 pub(crate) fn longest(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<Planned>> {
-    // Whom it hits is drawn; of what kind that is, is not.
+    // The target is random, but its kind is not.
     let (mut rng, servers) = (StdRng::seed_from_u64(0), server_places(scenario, fleet)?);
     let longest = |(place, fault): (String, &Fault)| {
         let only = scenario.spec.gossip_only;
@@ -151,7 +150,7 @@ fn planned(fault: &Fault, gossip_only: bool, fleet: &Fleet, servers: &[RegionIx]
     Ok(planned)
 }
 
-/// The region of `whom` and others, drawn among those with vantages.
+/// The region of `whom` plus others drawn from those with vantages.
 fn part(fault: &Fault, whom: Whom, fleet: &Fleet, servers: &[RegionIx], rng: &mut StdRng) -> Result<Vec<RegionIx>> {
     let first = match whom {
         Whom::Region(r) => r,
@@ -227,7 +226,7 @@ fn whom(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Resul
     Ok(found)
 }
 
-/// Whether such a thing can happen to it.
+/// Checks that the fault applies to this kind of target.
 fn fits(fault: &Fault, found: Whom, fleet: &Fleet) -> Result<()> {
     let (of, what) = (&fault.of, fault.what);
     let server = matches!(found, Whom::Server | Whom::OneServer(_) | Whom::Driver);
@@ -253,7 +252,7 @@ fn fits(fault: &Fault, found: Whom, fleet: &Fleet) -> Result<()> {
         let name = &fleet.providers[p.at()].name;
         ensure!(
             asked,
-            "`of: {of}`: nobody asks the API of {name}; give the Provider an `apiStatus`, or a described fleet `apis: true`"
+            "`of: {of}`: the API of {name} is not probed; give the Provider an `apiStatus`, or a described fleet `apis: true`"
         );
     }
     Ok(())
@@ -273,7 +272,7 @@ impl Whom {
         let of = &fleet.endpoints[endpoint.at()];
         self == Self::Endpoint(endpoint) || self.has_service(fleet, of.service, of.region)
     }
-    /// Whether it is about all that a service has in a region.
+    /// Whether it covers all of a service's endpoints in a region.
     pub(crate) fn has_service(self, fleet: &Fleet, service: ServiceIx, region: RegionIx) -> bool {
         self == Self::Service(service, region) || self.has_region(fleet, region)
     }
@@ -281,7 +280,7 @@ impl Whom {
     pub(crate) fn is_place(self) -> bool {
         matches!(self, Self::Provider(_) | Self::Region(_) | Self::Service(..))
     }
-    /// Process numbers: vantages by their index, then the servers, which stand at these places.
+    /// Processes are numbered vantages first, then servers. `servers` gives each server's region.
     pub(crate) fn has_process(self, fleet: &Fleet, servers: &[RegionIx], process: usize) -> bool {
         let server = process.checked_sub(fleet.vantages.len());
         match self {
@@ -305,34 +304,34 @@ impl Whom {
             Self::Vantage(v) => fleet.vantages[v.at()].name.to_string(),
             Self::Server => "the server".to_owned(),
             Self::OneServer(server) => format!("server-{}", server + 1),
-            Self::Driver => "the driver".to_owned(),
-            Self::DriverProvider => "the driver's provider".to_owned(),
+            Self::Driver => "the leader".to_owned(),
+            Self::DriverProvider => "the leader's provider".to_owned(),
             Self::Everything => "everything".to_owned(),
         }
     }
 }
 
-/// What a backend works on one answer, drawn for each; a fault makes it many times as long.
+/// A backend's processing time per request, drawn each time. Faults multiply it.
 pub(crate) const WORK: std::ops::Range<Nanos> = MILLI / 2..3 * MILLI;
-/// A prober that knows its target waits no longer for an answer.
+/// A prober's timeout once it has a baseline for its target.
 const WAITED: Nanos = 250 * MILLI;
 
-/// Whether half of the answers come too late, so many times as slow: that is down, and not gray.
+/// Whether this slowdown makes half of the answers time out, which is down rather than gray.
 pub(crate) fn is_hanging(times: u32) -> bool {
     (WORK.start + WORK.end) / 2 * u64::from(times) >= WAITED
 }
 
-/// What has become of the machines at a place, whatever the network does.
+/// The state of the hosts in a region, regardless of the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Machine {
     Runs,
-    /// It takes connections and does nothing.
+    /// Accepts connections but does nothing.
     Still,
     /// Nobody listens.
     Gone,
 }
 
-/// Whether machines run at a place that are neither probers nor backends: members of a store.
+/// The state of other hosts in a region, such as store members.
 pub(crate) fn machine(faults: &[Planned], fleet: &Fleet, place: RegionIx) -> Machine {
     let of = |f: &Planned| match (f.fault.what, f.how) {
         (What::Down, How::Refuse) => Machine::Gone,
@@ -345,10 +344,10 @@ pub(crate) fn machine(faults: &[Planned], fleet: &Fleet, place: RegionIx) -> Mac
     here.map(of).find(|m| *m != Machine::Runs).unwrap_or(Machine::Runs)
 }
 
-/// What a backend does with a connection.
+/// How a backend handles a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Backend {
-    /// Answers, this many times as late as usual; in so many of a million, with an error.
+    /// Answers `times` slower than normal, with an error in `errs` of a million requests.
     Serves {
         times: u32,
         errs: u32,
@@ -358,7 +357,7 @@ pub(crate) enum Backend {
     Errs,
 }
 
-/// What is true of one endpoint under these faults. A place that is cut off refuses nobody: nobody gets there.
+/// An endpoint's behaviour under these faults. Network cuts are not considered here.
 pub(crate) fn backend(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx, asked: Asked) -> Backend {
     let (mut times, mut errs) = (1, 0);
     for f in faults.iter().filter(|f| f.active && f.whom.has_endpoint(fleet, endpoint)) {
@@ -368,7 +367,7 @@ pub(crate) fn backend(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx, a
             (What::Down, How::Err) => return Backend::Errs,
             (What::Slow, _) => times = times.max(f.fault.times),
             (What::Errs, _) => errs = errs.max(f.fault.share.0),
-            // The user path is answered as people's own requests are.
+            // The user path behaves like real requests.
             (What::Lies, _) if asked == Asked::UserPath => {
                 (times, errs) = (times.max(f.fault.times), errs.max(f.fault.share.0));
             }
@@ -378,7 +377,7 @@ pub(crate) fn backend(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx, a
     Backend::Serves { times, errs }
 }
 
-/// What a provider's own API does with a connection. It stands outside of all regions: no other fault touches it.
+/// How a provider's API handles a connection. It is outside all regions, so no other fault affects it.
 pub(crate) fn api(faults: &[Planned], provider: ProviderIx) -> Backend {
     let here = |f: &&Planned| f.active && f.fault.what == What::Api && f.whom == Whom::Provider(provider);
     match faults.iter().find(here).map(|f| f.how) {
@@ -389,14 +388,14 @@ pub(crate) fn api(faults: &[Planned], provider: ProviderIx) -> Backend {
     }
 }
 
-/// How many times as late as usual an endpoint answers the edges' requests.
+/// The factor by which an endpoint's answers to edges are slowed.
 pub(crate) fn lateness(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx) -> u32 {
     let late = |f: &&Planned| matches!(f.fault.what, What::Slow | What::Lies) && f.whom.has_endpoint(fleet, endpoint);
     faults.iter().filter(|f| f.active).filter(late).map(|f| f.fault.times).max().unwrap_or(1).max(1)
 }
 
-/// The part of the requests of a group's edges that fail at an endpoint, in millionths. `fuller` says whether a
-/// fault of this number, that follows the traffic, has come to the endpoint's region.
+/// The share of a group's requests that fail at an endpoint, in millionths. `fuller` says whether the traffic-following
+/// fault with that number has reached the endpoint's region.
 pub(crate) fn failing(
     faults: &[Planned],
     fleet: &Fleet,
@@ -409,7 +408,7 @@ pub(crate) fn failing(
         let here = f.whom.has_endpoint(fleet, endpoint);
         part = part.max(match f.fault.what {
             What::Down | What::Cut if here => Share::ALL,
-            // Edges stand on the larger side.
+            // Edges are on the larger side.
             What::Split if f.part.contains(&fleet.endpoints[endpoint.at()].region) => Share::ALL,
             What::Path if here && f.side == Some(Side::Group(group)) => Share::ALL,
             What::Errs | What::Lies if here => f.fault.share.0,
@@ -420,8 +419,8 @@ pub(crate) fn failing(
     part
 }
 
-/// Whether nobody outside is served there, for whatever reason. What a server on the smaller side of a split does not reach
-/// is not down: most of the world reaches it.
+/// Whether the endpoint serves no outside clients, for any reason. An endpoint that only a server on the smaller side
+/// of a partition cannot reach is not down.
 pub(crate) fn is_down(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx) -> bool {
     let dead = |f: &Planned| matches!(f.fault.what, What::Down | What::Cut);
     let apart = |f: &Planned| !f.with_server && f.part.contains(&fleet.endpoints[endpoint.at()].region);

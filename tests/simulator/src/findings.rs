@@ -1,7 +1,6 @@
-//! What servers find besides verdicts: paths that fail, a gossip that is cut, probers that are cut off; and whom their
-//! gossip hears. All held against who has a way to whom.
-//!
-//! Owns the counting. Refuses the findings of providers' APIs and of the edges' requests: they are judged by what moves.
+//! Checks the servers' findings other than verdicts (failed paths, gossip partitions, cut-off probers) and their gossip
+//! membership against actual connectivity. Provider APIs and edge requests are checked elsewhere, through the moves
+//! they cause.
 
 use crate::network::{Hindered, Network};
 use crate::units::{MILLI, Nanos, SECOND, Share};
@@ -12,12 +11,12 @@ use std::sync::Arc;
 use tidegate_controller::Input;
 use tidegate_domain::{Fleet, PathFrom, RegionIx, State, VantageIx};
 
-/// One prober's word alone makes no path fail, and one that is lost cuts no gossip.
+/// A path failure or gossip partition needs at least this many probers.
 const TWO: usize = 2;
-/// A member that is well and has a way to the server is heard by it again after so long, whatever others say of it.
+/// A healthy, reachable member must be back in the server's member list within this time.
 const HEARD_WITHIN: Nanos = 5 * SECOND;
 
-/// Something that was found.
+/// A server's finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Found {
     Path(PathFrom, RegionIx),
@@ -25,22 +24,22 @@ enum Found {
     CutOff(VantageIx),
 }
 
-/// What one server finds and hears.
+/// One server's false findings and gossip view.
 #[derive(Debug, Clone, Default)]
 struct Ear {
-    /// Found though it is not so, or no longer; each once, as long as it stands.
+    /// Current false findings. Each counts once for as long as it lasts.
     standing: BTreeSet<Found>,
-    /// Members that are well and not heard: since when, and whether that was said.
+    /// Healthy members missing from gossip: since when, and whether that was reported.
     unheard: BTreeMap<usize, (Nanos, bool)>,
-    /// The start of the server that was told last whom it hears, and whom.
+    /// The server incarnation and member list last sent to its control loop.
     heard: (u64, Vec<String>),
 }
 
 #[derive(Debug)]
 pub(crate) struct Findings {
-    /// Whether a prober can ask nothing of a region, by both indexes.
+    /// Whether a prober has no path to a region, by vantage and region.
     lost: Vec<Vec<Spell>>,
-    /// Whether a prober sees badly, whatever it looks at.
+    /// Whether a prober's connectivity is impaired towards all targets.
     blind: Vec<Spell>,
     ears: Vec<Ear>,
     pub(crate) wrong: u64,
@@ -53,7 +52,7 @@ impl Findings {
         Self { lost, blind, ears: vec![Ear::default(); servers], wrong: 0 }
     }
 
-    /// Faults began or ended.
+    /// Updates the ground truth after faults began or ended.
     pub(crate) fn truth(&mut self, fleet: &Fleet, network: &Network, now: Nanos) {
         let serving: BTreeSet<RegionIx> = fleet.endpoints.iter().map(|e| e.region).collect();
         for (v, lost) in self.lost.iter_mut().enumerate() {
@@ -69,7 +68,7 @@ impl Findings {
 }
 
 impl Watch {
-    /// Whether what a server found is so, or was until lately.
+    /// Whether a server's finding is true, or was until recently.
     fn is_found(&self, fleet: &Fleet, (server, state): (usize, &State), found: Found, now: Nanos) -> bool {
         let unwell = |process: usize| self.unwell[process] > now;
         match found {
@@ -92,7 +91,7 @@ impl Watch {
         }
     }
 
-    /// These are found now by a server; the wrong ones among them that were not before.
+    /// Records a server's current findings and returns the new false ones.
     fn found(&mut self, fleet: &Fleet, server: usize, state: &State, now: Nanos) -> Vec<Found> {
         let paths = state.paths.iter().map(|p| Found::Path(p.from, p.to));
         let probers = state.cut_off.iter().map(|c| Found::CutOff(c.vantage));
@@ -107,7 +106,7 @@ impl Watch {
 }
 
 impl World {
-    /// Findings of a server changed, or a second is over.
+    /// Checks a server's findings, after they change and every second.
     pub(crate) fn findings(&mut self, server: usize) {
         let Some(model) = self.servers[server].controller.model() else { return };
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
@@ -126,17 +125,17 @@ impl World {
                     Found::Gossip => "gossip of the server".to_owned(),
                     Found::CutOff(v) => format!("prober {}", fleet.vantages[v.at()].name),
                 };
-                format!("FALSE finding: {name} is well")
+                format!("FALSE finding: {name} is healthy")
             });
         }
     }
 
-    /// What each server's gossip hears goes to its loop.
+    /// Sends each server's gossip member list to its control loop.
     pub(crate) fn hear(&mut self) -> anyhow::Result<()> {
         (0..self.servers.len()).try_for_each(|server| self.hear_by(server))
     }
 
-    /// As the shell of the server does it; and a member that runs, is well and has a way there is heard.
+    /// Mirrors the server's I/O task, and checks that every running, healthy, reachable member is listed.
     fn hear_by(&mut self, number: usize) -> anyhow::Result<()> {
         let (first, now) = (self.server_at(), self.now);
         let server = first + number;
@@ -158,7 +157,7 @@ impl World {
         }
         for v in late {
             let (name, ms) = (&self.fleet.vantages[v].name, HEARD_WITHIN / MILLI);
-            self.watch.fault(now, &format!("the server's gossip has not heard `{name}`, which is well, for {ms} ms"));
+            self.watch.fault(now, &format!("healthy member `{name}` has been missing from the server's gossip for {ms} ms"));
         }
         let heard = (self.life(server), heard);
         let told = &mut self.watch.findings.ears[number].heard;
@@ -221,7 +220,7 @@ spec:
 
     #[test]
     fn what_is_found_and_is_not_so_counts_once_as_long_as_it_stands() {
-        // Whose fault it is, and which of gossip, path and prober are then well.
+        // The injected fault, and how many of the three findings are then false.
         for (what, wrong) in [
             ("pause, of: aws-1", 3),
             ("mute, of: gcp-1", 2),
@@ -234,15 +233,15 @@ spec:
             let (fleet, state) = (Arc::clone(&world.fleet), all(&world.fleet));
             let found = world.watch.found(&fleet, 0, &state, 40 * SECOND);
             assert_eq!(found.len(), wrong, "{what}: {found:?}");
-            assert!(world.watch.found(&fleet, 0, &state, 41 * SECOND).is_empty(), "{what}: told");
+            assert!(world.watch.found(&fleet, 0, &state, 41 * SECOND).is_empty(), "{what}: reported only once");
             assert_eq!(world.watch.findings.wrong, wrong as u64, "{what}");
             let unmet = world.watch.unmet(&fleet, 0).join("; ");
-            assert!(unmet.contains("findings of paths, gossip or probers that were well"), "{unmet}");
-            // After the repair all of it must be over in time.
+            assert!(unmet.contains("false findings of paths, gossip or probers"), "{unmet}");
+            // After the repair, all three findings must become false.
             world.run_until(60 * SECOND).unwrap();
             let before = world.watch.findings.wrong;
             world.watch.found(&fleet, 0, &state, 71 * SECOND);
-            assert_eq!(world.watch.findings.wrong - before, 3, "{what}: it stands for ever");
+            assert_eq!(world.watch.findings.wrong - before, 3, "{what}: a stale finding is still accepted");
         }
     }
 
@@ -252,12 +251,12 @@ spec:
         let aws = vantage(&world.fleet, "aws-1").at();
         assert!(world.watch.unwell[aws] > world.now);
         world.run_until(45 * SECOND).unwrap();
-        assert_eq!(world.watch.faults, Vec::<String>::new(), "it has no way there");
+        assert_eq!(world.watch.faults, Vec::<String>::new(), "it is unreachable");
         world.watch.unwell[aws] = 0;
         world.run_until(50 * SECOND).unwrap();
         assert_eq!(world.watch.faults, Vec::<String>::new());
         world.run_until(53 * SECOND).unwrap();
         assert_eq!(world.watch.faults.len(), 1, "{:?}", world.watch.faults);
-        assert!(world.watch.faults[0].contains("has not heard `aws-1`"), "{:?}", world.watch.faults);
+        assert!(world.watch.faults[0].contains("`aws-1` has been missing"), "{:?}", world.watch.faults);
     }
 }

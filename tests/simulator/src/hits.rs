@@ -1,6 +1,5 @@
-//! A fault begins or ends: what that does to processes, to the ways between them, and to the store.
-//!
-//! Owns the doing. Refuses to choose whom: that is drawn beforehand, but for the driver, who is known only then.
+//! Applies the start and end of a fault to processes, the network and the store. Targets are drawn in advance, except
+//! the leader, which is resolved when the fault begins.
 
 use crate::faults::{Planned, Whom};
 use crate::network::Shut;
@@ -60,7 +59,7 @@ impl World {
         Ok(())
     }
 
-    /// Who drives, and where, is known only now.
+    /// Resolves a fault that targets the leader or its provider.
     fn find_driver(&mut self, i: usize) {
         let driver = self.driver();
         let whom = match self.faults[i].whom {
@@ -75,7 +74,7 @@ impl World {
         self.watch.lose(planned);
     }
 
-    /// The ways that are lost from one side.
+    /// Recomputes the paths broken by path faults.
     fn sever(&mut self, fleet: &Fleet) {
         let regions = || (0..fleet.regions.len()).map(RegionIx::from);
         let mut severed = Vec::new();
@@ -90,7 +89,7 @@ impl World {
         self.network.severed = severed;
     }
 
-    /// The only server's disk; or the store that several share, and the way of each there.
+    /// Applies faults to a single server's disk, or to the shared store and each server's path to it.
     fn hinder_store(&mut self, planned: &Planned, begins: bool) {
         if planned.whom == Whom::Server {
             self.shelf.trouble = match (planned.fault.what, begins) {
@@ -106,13 +105,13 @@ impl World {
             let mut away = self.faults.iter().filter(|f| {
                 f.active && f.fault.what == What::StoreAway && f.whom.has_process(&self.fleet, &self.places, process)
             });
-            // Some ways are shut for answers alone.
+            // Some faults drop only the responses.
             let shut = |f: &Planned| if f.how == How::Hang { server::Shut::Back } else { server::Shut::Both };
             of.shell.shut = away.next().map(shut);
         }
     }
 
-    /// What a fault does to one process.
+    /// Applies a fault to one process.
     fn hit(&mut self, process: usize, planned: &Planned, begins: bool) -> Result<()> {
         let Planned { fault, how, whom, .. } = planned;
         let hindered = &mut self.network.hindered[process];
@@ -124,7 +123,7 @@ impl World {
             What::Pause if begins && *whom != Whom::Everything => self.halt(process),
             What::Pause if begins => self.processes[process].paused += 1,
             What::Down if begins && *how == How::Hang => self.processes[process].paused += 1,
-            // It was to stand still with something in hand, and had nothing meanwhile.
+            // The pause was waiting for a store call, and none came.
             What::Pause if self.processes[process].stops.take().is_some() => {}
             What::Pause => self.resume(process)?,
             What::Down if *how == How::Hang => self.resume(process)?,
@@ -149,7 +148,7 @@ impl World {
         Ok(())
     }
 
-    /// A process starts again; one of several servers not while something else keeps it down.
+    /// Restarts a process. One of several servers stays down while another fault still kills it.
     fn rise(&mut self, process: usize) -> Result<()> {
         let kills = |f: &Planned| f.fault.what == What::Crash || (f.fault.what == What::Down && f.how == How::Refuse);
         let dead = |f: &Planned| f.active && kills(f) && f.whom.has_process(&self.fleet, &self.places, process);
@@ -159,8 +158,8 @@ impl World {
         self.start(process)
     }
 
-    /// A process is to stand still. The seed draws whether one of several servers does so at once, or as soon as it has something
-    /// for the store in hand, which then comes late.
+    /// Pauses a process. With several servers, the seed decides whether it pauses at once or just before its next store
+    /// call, which then arrives late.
     fn halt(&mut self, process: usize) {
         let waits = self.several() && process >= self.server_at();
         let drawn = if waits { self.rng.random_range(0..3) } else { 0 };

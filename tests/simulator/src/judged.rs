@@ -1,6 +1,5 @@
-//! Whether an expectation has anything to judge: beforehand, by what a file lets happen; afterwards, by what did.
-//!
-//! Owns what each expectation needs. Refuses to call kept what nothing has tried.
+//! Checks that each expectation is exercised: before a run from the scenario file, and afterwards from what happened.
+//! An expectation that was never tested does not count as met.
 
 use crate::bytes::Bytes;
 use crate::faults::{self, Planned, Side, Whom};
@@ -10,20 +9,20 @@ use crate::watch::{Lasted, Watch};
 use anyhow::{Result, ensure};
 use tidegate_domain::Fleet;
 
-/// When the expectation looks at a fault.
+/// When an expectation applies, relative to a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Looks {
-    /// It must last for as long as is expected at most, or nothing is due.
+    /// The fault must last at least as long as the limit.
     While,
-    /// So much time must follow it.
+    /// The run must continue at least that long after the fault.
     After,
 }
 use Looks::{After, While};
 
-/// An expectation, its limit, and the faults without which it says nothing.
+/// An expectation's key and limit, and the faults that exercise it.
 type Need = (&'static str, fn(&Expect) -> Option<Length>, Looks, fn(&Planned) -> bool, &'static str);
 
-/// What speaks of something that must happen first. All others count, at every moment of a run.
+/// Expectations that need a fault. All others apply throughout a run.
 const NEEDS: &[Need] = &[
     ("verdictWithin", |e| e.verdict_within, While, is_lost, LOST),
     ("verdictP99", |e| e.verdict_p99, While, is_lost, LOST),
@@ -45,14 +44,14 @@ const NEEDS: &[Need] = &[
     ("pathMovedWithin", |e| e.path_moved_within, While, is_path, "a `path` from a client group"),
     ("memberDownWithin", |e| e.member_down_within, While, is_death, DEATH),
     ("allSeeP99", |e| e.all_see_p99, While, is_death, DEATH),
-    ("apiToldWithin", |e| e.api_told_within, While, |f| f.fault.what == What::Api, "an `api` in trouble"),
+    ("apiToldWithin", |e| e.api_told_within, While, |f| f.fault.what == What::Api, "an `api` fault"),
     ("convergedWithin", |e| e.converged_within, After, |f| f.fault.what == What::Split, "a `split`"),
     (
         "wellAgainWithin",
         |e| e.well_again_within,
         After,
         |f| is_lost(f) || is_ill(f) || is_endpoint(f),
-        "a place that is `down`, `cut`, `slow`, `errs` or `lies`",
+        "a location that is `down`, `cut`, `slow`, `errs` or `lies`",
     ),
     (
         "carriesAgainWithin",
@@ -88,10 +87,10 @@ fn is_death(f: &Planned) -> bool {
     f.fault.what == What::Crash && matches!(f.whom, Whom::Vantage(_))
 }
 
-/// Whether every expectation can have something to judge, in some seed.
+/// Checks that some seed can exercise every expectation.
 ///
 /// # Errors
-/// With the one that cannot, and what is missing.
+/// Names the expectation and the missing fault.
 pub fn can_be(scenario: &Scenario, fleet: &Fleet) -> Result<()> {
     let (spec, file) = (&scenario.spec, scenario.file.display());
     let (expect, end) = (&spec.expect, spec.lasts.0);
@@ -107,22 +106,22 @@ pub fn can_be(scenario: &Scenario, fleet: &Fleet) -> Result<()> {
             After => format!("and then {limit} of the run"),
         };
         let has = all.iter().filter(|f| fits(f)).any(|f| enough(&f));
-        ensure!(has, "{file}: spec.expect.{key}: no fault gives it anything to judge: it needs {what}, {long}");
+        ensure!(has, "{file}: spec.expect.{key}: no fault exercises it: it needs {what}, {long}");
     }
     let asked = expect.false_api_troubles.is_none() || !fleet.apis.is_empty();
-    ensure!(asked, "{file}: spec.expect.falseApiTroubles: nobody asks any provider's API: give one an `apiStatus`");
+    ensure!(asked, "{file}: spec.expect.falseApiTroubles: no provider's API is probed: give one an `apiStatus`");
     let settles = spec.settles.map_or(faults::SETTLE, |s| s.0);
     let moves = expect.moves.or(expect.needless_moves).is_none() || settles < end;
     ensure!(
         moves,
-        "{file}: spec.expect: moves are judged when the fleet has settled, after {} of {}",
+        "{file}: spec.expect: moves are only checked once the fleet has settled, after {} of {}",
         Length(settles),
         spec.lasts
     );
     Ok(())
 }
 
-/// How often each expectation was judged in one run, by its key in the file. What only counts is no part of it.
+/// How often each expectation was exercised in one run, by its key in the file. Pure counters are omitted.
 pub(crate) fn times(expect: &Expect, watch: &Watch, bytes: &Bytes) -> Vec<(&'static str, u64)> {
     let of = |key: &str| -> Vec<Lasted> {
         match key {
@@ -202,15 +201,15 @@ spec:
 
     #[test]
     fn an_expectation_that_was_never_judged_is_not_kept() {
-        // It may last long enough, and in this seed it does not.
+        // The fault can last long enough, but not in this seed.
         let scenario = scenario("lasts: 1s..5s, what: down, of: aws, how: refuse", "verdictWithin: 4900ms");
         let candidate = run::fleet(&scenario).unwrap();
         can_be(&scenario, &candidate.fleet).unwrap();
         let outcome = run::run(&scenario, &candidate, 1, false).unwrap();
         assert_eq!((outcome.broken.as_slice(), outcome.judged.as_slice()), (&[][..], &[("verdictWithin", 0)][..]));
         let said = run::over_all(&scenario, std::slice::from_ref(&outcome));
-        assert!(said.len() == 1 && said[0].what.starts_with("`verdictWithin` was judged 0 times"), "{said:?}");
-        // Another seed had something.
+        assert!(said.len() == 1 && said[0].what.starts_with("`verdictWithin` was exercised 0 times"), "{said:?}");
+        // Another seed exercised it.
         let other = run::Outcome { judged: vec![("verdictWithin", 1)], ..outcome.clone() };
         assert_eq!(run::over_all(&scenario, &[outcome, other]), vec![]);
     }

@@ -1,7 +1,8 @@
-//! A cell in virtual time, seeded: network, processes, backends, faults, and checkers that watch every step.
+//! Deterministic simulation of a cell in virtual time: network, processes, backends, injected faults, and checkers that
+//! watch every step.
 //!
-//! Owns the world in which the shipped gossip machine, prober, controller and kernel run. Refuses real time, real IO and
-//! copies of what ships: a fault that is found here is a fault of the product.
+//! It runs the real gossip, prober, controller and planner code with no real time or I/O, so a violation found here is
+//! a bug in the product.
 
 pub mod apis;
 mod bytes;
@@ -41,5 +42,5 @@ mod world;
 
 pub use trace::LEGEND;
 
-/// The scenarios that are shipped, by file name.
+/// Directory of the built-in scenarios.
 pub const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");

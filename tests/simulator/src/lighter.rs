@@ -1,6 +1,5 @@
-//! What must carry less: places that err or lie, single endpoints that do, and places that a client group does not reach.
-//!
-//! Owns the weights as they stood when such a fault began. Refuses to say what is false: that is the watch's.
+//! Checks that traffic moves away from degraded regions, degraded endpoints and regions that a client group cannot
+//! reach, compared with the weights when the fault began.
 
 use crate::faults::{Planned, Side, Whom};
 use crate::scenario::{Expect, What};
@@ -8,18 +7,18 @@ use crate::units::{MILLI, Nanos, SECOND};
 use crate::watch::Lasted;
 use tidegate_domain::{ClassSplit, EndpointIx, Fleet, GroupIx, Plan};
 
-/// A place that answers badly.
+/// A degraded location.
 #[derive(Debug)]
 struct Bad {
     whom: Whom,
     from: Nanos,
     to: Nanos,
-    /// The sum of its shares when it began.
+    /// The sum of its shares when the fault began.
     carried: Option<u64>,
     lighter: Option<Nanos>,
 }
 
-/// A way that is lost.
+/// A broken path from a client group.
 #[derive(Debug)]
 struct Lost {
     whom: Whom,
@@ -28,11 +27,11 @@ struct Lost {
     to: Nanos,
     then: Option<Plan>,
     left: Option<Nanos>,
-    /// Weights of other groups changed meanwhile.
+    /// Whether other groups' weights changed meanwhile.
     others: bool,
 }
 
-/// An endpoint that answers badly.
+/// A degraded endpoint.
 #[derive(Debug)]
 struct Alone {
     endpoint: EndpointIx,
@@ -48,7 +47,7 @@ pub(crate) struct Lighter {
     lost: Vec<Lost>,
 }
 
-/// The sum of the shares of a place, of one group or of all.
+/// The sum of a location's shares, for one group or all.
 pub(crate) fn carried(fleet: &Fleet, plan: &Plan, whom: Whom, group: Option<GroupIx>) -> u64 {
     let splits = plan.splits.iter().filter(|s| group.is_none_or(|g| g == s.group));
     let of = |s: &ClassSplit| {
@@ -89,7 +88,7 @@ impl Lighter {
         }
     }
 
-    /// A fault began or a plan was published.
+    /// Called when a fault begins or a plan is published.
     pub(crate) fn look(&mut self, fleet: &Fleet, plan: &Plan, now: Nanos) {
         for bad in self.bad.iter_mut().filter(|b| b.lighter.is_none() && (b.from..=b.to).contains(&now)) {
             let carries = carried(fleet, plan, bad.whom, None);
@@ -110,21 +109,21 @@ impl Lighter {
         }
     }
 
-    /// From the beginning of each fault that a place with weight has, until it carried less; of each endpoint, until it was left out.
+    /// Time from the start of each fault until the location carried less or the endpoint was ejected.
     pub(crate) fn times(&self) -> Vec<Nanos> {
         let alone = self.alone.iter().filter_map(|a| Some(a.left? - a.from));
         let bad = self.bad.iter().filter_map(|b| Some(b.lighter? - b.from)).chain(alone);
         bad.chain(self.lost.iter().filter_map(|l| Some(l.left? - l.from).filter(|t| *t > 0))).collect()
     }
 
-    /// Of what an expectation speaks, how long it lasted and after how long it carried less.
+    /// For each fault that an expectation covers, its duration and the time until traffic was reduced.
     pub(crate) fn lasted(&self, expectation: &str) -> Vec<Lasted> {
         let of = |(from, to, at): (Nanos, Nanos, Option<Nanos>)| Lasted {
             lasted: to.saturating_sub(from),
             found: at.map(|at| at - from),
         };
         match expectation {
-            // What carries nothing cannot carry less.
+            // A location without traffic cannot carry less.
             "lighterWithin" => {
                 let bad = self.bad.iter().filter(|b| b.carried.is_some_and(|c| c > 0));
                 bad.map(|b| of((b.from, b.to, b.lighter))).collect()
@@ -135,7 +134,7 @@ impl Lighter {
         }
     }
 
-    /// What does not meet the expectations, in sentences.
+    /// Messages for the expectations that were not met.
     pub(crate) fn unmet(&self, fleet: &Fleet, expect: &Expect) -> Vec<String> {
         let mut out = Vec::new();
         let mut say = |whom: Whom, (from, to): (Nanos, Nanos), at: Option<Nanos>, limit: Nanos, what: &str| {
@@ -146,7 +145,7 @@ impl Lighter {
             }
         };
         if let Some(limit) = expect.lighter_within {
-            // What carries nothing cannot carry less.
+            // A location without traffic cannot carry less.
             for bad in self.bad.iter().filter(|b| b.carried.is_some_and(|c| c > 0)) {
                 say(bad.whom, (bad.from, bad.to), bad.lighter, limit.0, "bad");
             }

@@ -1,4 +1,4 @@
-//! `cargo xtask simulate`: plays scenarios over many seeds, and one seed as a trace.
+//! `cargo xtask simulate`: runs scenarios over many seeds, or traces one seed.
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
@@ -14,33 +14,33 @@ use tidegate_simulator::{LEGEND, SHIPPED, databases, judged, kubernetes, model};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Plays scenarios in virtual time. Exit code 0: everything held; 1: something did not.
+/// Runs scenarios in virtual time. Exits with 0 if all checks pass, otherwise 1.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask simulate")]
 struct Cli {
-    /// Name of a shipped scenario, path of a file, or `all`: then the seeds take turns among all that are shipped, but for
-    /// those that are played alone.
+    /// A built-in scenario, a file path, or `all`, which spreads the seeds over the built-in scenarios not marked
+    /// `alone`.
     #[arg(long, default_value = "all")]
     scenario: String,
-    /// `A..B`: from A to below B; without it 0..20, or one for each scenario where these are more.
+    /// Seed range `A..B`, excluding B. Defaults to 0..20, or one seed per scenario if there are more.
     #[arg(long, value_parser = seeds)]
     seeds: Option<Range<u64>>,
-    /// Print what happens in the first of the seeds, second by second.
+    /// Print a second-by-second trace of the first seed.
     #[arg(long)]
     trace: bool,
-    /// List the shipped scenarios.
+    /// List the built-in scenarios.
     #[arg(long)]
     list: bool,
 }
 
 fn seeds(text: &str) -> Result<Range<u64>, String> {
-    let bad = || format!("`{text}` is no range of seeds: write `0..100`, the second above the first");
+    let bad = || format!("invalid seed range `{text}`: write it like `0..100`, with the end above the start");
     let (from, to) = text.split_once("..").ok_or_else(bad)?;
     let (from, to): (u64, u64) = (from.parse().map_err(|_| bad())?, to.parse().map_err(|_| bad())?);
     if from < to { Ok(from..to) } else { Err(bad()) }
 }
 
-/// The shipped scenarios about a database. They are played when named.
+/// Directory of the built-in database scenarios, which only run when named.
 const DATABASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/databases");
 
 /// The scenarios in a folder, by name.
@@ -76,37 +76,37 @@ fn chosen(name: &str) -> Result<Vec<PathBuf>> {
                 .filter_map(|p| Some(p.file_stem()?.to_string_lossy().into_owned()))
                 .chain(kubernetes::SCENARIOS.map(|scenario| scenario.name.to_owned()))
                 .collect();
-            bail!("there is no file and no scenario `{name}`; shipped are: {}", names.join(", "))
+            bail!("no file or scenario named `{name}`; built-in scenarios: {}", names.join(", "))
         }
     }
 }
 
-/// So many seeds, where nobody says how many.
+/// Default number of seeds.
 const SEEDS: u64 = 20;
 
-/// What is asked for; else as many as leave none of `n` scenarios out.
+/// The requested seeds, or by default enough to cover all `n` scenarios.
 fn dealt(asked: Option<&Range<u64>>, n: u64) -> Range<u64> {
     asked.cloned().unwrap_or(0..SEEDS.max(n))
 }
 
-/// The seeds that scenario `i` of `n` plays.
+/// The seeds that scenario `i` of `n` runs.
 fn turn(seeds: &Range<u64>, i: u64, n: u64) -> Vec<u64> {
     seeds.clone().filter(|s| s % n == i).collect()
 }
 
-/// Of `n` scenarios those for which no seed was left, and what gives them one; none: all were played.
+/// A message listing the scenarios that got no seed, and the range that would cover them. `None` if all ran.
 fn left_out(names: &[String], seeds: &Range<u64>, n: u64) -> Option<String> {
     let (count, names, from) = (names.len(), names.join(", "), seeds.start);
     let to = from.saturating_add(n);
     (count > 0).then(|| {
-        format!("{count} of {n} scenarios got no seed and were not played (`--seeds {from}..{to}` plays all): {names}")
+        format!("{count} of {n} scenarios got no seed and did not run (`--seeds {from}..{to}` runs all): {names}")
     })
 }
 
-/// Of so many seeds that broke something it is told what.
+/// Maximum number of failing seeds printed in detail.
 const TOLD: usize = 5;
 
-/// Whether everything held.
+/// Whether all checks passed.
 fn holds(over_all: &[Together], outcomes: &[Outcome]) -> bool {
     over_all.is_empty() && outcomes.iter().all(|o| o.broken.is_empty())
 }
@@ -186,7 +186,7 @@ fn hex(hash: &[u8]) -> String {
     hash.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// Plays what is asked for; `held` says whether everything has held so far.
+/// Runs the requested scenarios. `held` tracks whether all checks have passed so far.
 fn play(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
     if let Some(scenario) = kubernetes::SCENARIOS.iter().find(|scenario| scenario.name == cli.scenario) {
         return play_workloads(cli, scenario, out, held);
@@ -250,7 +250,7 @@ fn play_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
         match (*held, unplayed.is_empty()) {
             (false, _) => "BROKEN",
             (true, true) => "everything held",
-            (true, false) => "what was played held",
+            (true, false) => "the scenarios that ran held",
         }
     )?;
     if let Some(words) = left_out(&unplayed, &all, n) {
@@ -262,21 +262,21 @@ fn play_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
 fn list(out: &mut impl Write) -> Result<()> {
     for file in shipped(SHIPPED)? {
         let scenario = Scenario::read(&file)?;
-        let alone = if scenario.spec.alone { " (played when named, not by `all`)" } else { "" };
+        let alone = if scenario.spec.alone { " (runs only when named, not with `all`)" } else { "" };
         writeln!(out, "{:<22} {}{alone}", scenario.name, scenario.spec.about)?;
     }
     for scenario in kubernetes::SCENARIOS {
-        writeln!(out, "{:<22} {} (played when named, not by `all`)", scenario.name, scenario.about)?;
+        writeln!(out, "{:<22} {} (runs only when named, not with `all`)", scenario.name, scenario.about)?;
     }
     for file in shipped(DATABASES)? {
         if let Some(scenario) = databases::Scenario::read(&file)? {
-            writeln!(out, "{:<22} {} (played when named, not by `all`)", scenario.name, scenario.about())?;
+            writeln!(out, "{:<22} {} (runs only when named, not with `all`)", scenario.name, scenario.about())?;
         }
     }
     Ok(())
 }
 
-/// Whether nobody reads any more what is written.
+/// Whether the error is a broken pipe.
 fn is_closed(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == ErrorKind::BrokenPipe)
 }
@@ -285,7 +285,7 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     let (mut out, mut held) = (io::stdout().lock(), true);
     match if cli.list { list(&mut out) } else { play(&cli, &mut out, &mut held) } {
-        // Who has read enough has asked for no more: what was played so far decides.
+        // A closed pipe is not an error: the results so far decide the exit code.
         Err(error) if !is_closed(&error) => {
             eprintln!("simulate: {error:#}");
             ExitCode::FAILURE

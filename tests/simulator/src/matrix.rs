@@ -1,7 +1,5 @@
-//! A matrix of round trips from a file: CSV whose first row and first column name places.
-//!
-//! Owns the file's form and which of its places a region of the fleet stands at. Refuses cells that are no number, rows
-//! that are too short and places that it does not have.
+//! Reads a CSV matrix of round-trip times, whose first row and column name locations, and maps the fleet's regions onto
+//! it.
 
 use crate::scenario::Latency;
 use crate::units::{MILLI, Nanos};
@@ -10,13 +8,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tidegate_domain::Fleet;
 
-/// Longer than any way on Earth: a cell in microseconds gives itself away.
+/// Longer than any path on Earth, to catch cells given in microseconds.
 const MS_MAX: f64 = 10_000.0;
 
-/// One way by pair of regions, the smaller index first: half of the round trip that the matrix gives.
+/// One-way latency (half the round trip) by pair of regions, smaller index first.
 ///
 /// # Errors
-/// With file, row and column of what cannot be read, or the place that is missing.
+/// Names the file, row and column of an invalid cell, or the missing location.
 pub(crate) fn read(of: &Latency, fleet: &Fleet, folder: &Path) -> Result<BTreeMap<(usize, usize), Nanos>> {
     let path = folder.join(&of.matrix);
     let shown = path.display();
@@ -32,9 +30,9 @@ pub(crate) fn read(of: &Latency, fleet: &Fleet, folder: &Path) -> Result<BTreeMa
         for (to, cell) in head.iter().zip(&cells).skip(1) {
             let ms: Option<f64> = cell.parse().ok().filter(|ms| (0.0..=MS_MAX).contains(ms));
             let Some(ms) = ms else {
-                bail!("{row}, column `{to}`: `{cell}` is no number of milliseconds from 0 to {MS_MAX}")
+                bail!("{row}, column `{to}`: `{cell}` is not a number of milliseconds from 0 to {MS_MAX}")
             };
-            // A name that stands twice means its first row and column.
+            // For a repeated name, the first row and column win.
             trips.entry((cells[0], to)).or_insert(ms);
         }
     }

@@ -1,6 +1,4 @@
-//! The network that a scenario plays, in words with numbers: what a result is worth depends on it.
-//!
-//! Owns the sentence. Refuses to leave out what there is none of.
+//! Describes a scenario's network model in words, including what it does not model, since results depend on it.
 
 use crate::matrix;
 use crate::network::REORDER;
@@ -9,10 +7,10 @@ use crate::units::{Length, Share, Span};
 use anyhow::Result;
 use tidegate_domain::Fleet;
 
-/// Where its latency comes from, jitter, loss, duplicates, reordering, stalls.
+/// Describes latency, jitter, loss, duplicates, reordering and stalls.
 ///
 /// # Errors
-/// When the latency matrix cannot be read.
+/// If the latency matrix cannot be read.
 pub fn network(scenario: &Scenario, fleet: &Fleet) -> Result<String> {
     let spec = &scenario.spec.network;
     let latency = match &spec.latency {
@@ -22,17 +20,17 @@ pub fn network(scenario: &Scenario, fleet: &Fleet) -> Result<String> {
             let span = Span { from: from.unwrap_or(0), to: to.unwrap_or(0) };
             format!("{span} one way, half of the round trips in {}", latency.matrix.display())
         }
-        None => format!("{} one way, drawn once for each pair of places", spec.delay),
+        None => format!("{} one way, drawn once for each pair of regions", spec.delay),
     };
     let jitter =
         some(spec.jitter.0 > 0, "no jitter", || format!("up to {} more for each datagram (jitter)", spec.jitter));
-    let loss = some(spec.loss.0 > 0, "none lost by itself", || format!("{} lost, each by itself", spec.loss));
+    let loss = some(spec.loss.0 > 0, "no independent loss", || format!("{} lost independently", spec.loss));
     let twice = some(spec.duplicates.0 > 0, "none arrives twice", || format!("{} arrive twice", spec.duplicates));
-    let late = some(spec.reorders.0 > 0, "none is overtaken but by jitter", || {
+    let late = some(spec.reorders.0 > 0, "no reordering beyond jitter", || {
         format!("{} come up to {} late, behind others", spec.reorders, Length(REORDER))
     });
     let stalls = scenario.spec.stalls.as_ref().map_or("no process stalls".to_owned(), |s| {
-        format!("every process stands still for {}, once in {} on average", s.lasts, s.every)
+        format!("every process stalls for {}, once in {} on average", s.lasts, s.every)
     });
     let bursts = spec.bursts.as_ref().map_or("none lost in bursts".to_owned(), bursts);
     Ok([latency, jitter, loss, bursts, twice, late, stalls].join("; "))
@@ -44,14 +42,14 @@ fn some(is: bool, none: &str, words: impl FnOnce() -> String) -> String {
 
 fn bursts(Bursts { mean, lasts, loss, hosts }: &Bursts) -> String {
     let whose = match hosts.0 {
-        0 => "of single links".to_owned(),
-        Share::ALL => "of whole hosts, on all their links at once".to_owned(),
+        0 => "on single links".to_owned(),
+        Share::ALL => "on whole hosts".to_owned(),
         _ => format!(
-            "{hosts} of it by bad times of whole hosts, on all their links at once, the rest by those of single links"
+            "{hosts} of it on whole hosts, the rest on single links"
         ),
     };
     format!(
-        "{mean} lost on average in bursts (Gilbert-Elliott: a bad time lasts {lasts} on average and takes {loss}), {whose}"
+        "{mean} lost on average in bursts (Gilbert-Elliott: a burst lasts {lasts} on average and drops {loss}), {whose}"
     )
 }
 
@@ -69,11 +67,7 @@ mod tests {
     fn all_of_the_network_is_told_with_its_numbers() {
         assert_eq!(
             of("mesh-5"),
-            "0.2 ms to 1 ms one way, drawn once for each pair of places; up to 1 ms more for each datagram (jitter); none lost \
-             by itself; 5 % lost on average in bursts (Gilbert-Elliott: a bad time lasts 150 ms on average and takes 60 %), \
-             50 % of it by bad times of whole hosts, on all their links at once, the rest by those of single links; 0.1 % \
-             arrive twice; 1 % come up to 50 ms late, behind others; every process stands still for 50 ms to 500 ms, once in \
-             1 min on average"
+            "0.2 ms to 1 ms one way, drawn once for each pair of regions; up to 1 ms more for each datagram (jitter); no independent loss; 5 % lost on average in bursts (Gilbert-Elliott: a burst lasts 150 ms on average and drops 60 %), 50 % of it on whole hosts, the rest on single links; 0.1 % arrive twice; 1 % come up to 50 ms late, behind others; every process stalls for 50 ms to 500 ms, once in 1 min on average"
         );
         let far = of("mesh-far");
         assert!(
@@ -81,7 +75,7 @@ mod tests {
             "{far}"
         );
         assert!(
-            far.contains("; 5 % lost, each by itself; none lost in bursts; ") && far.ends_with("no process stalls"),
+            far.contains("; 5 % lost independently; none lost in bursts; ") && far.ends_with("no process stalls"),
             "{far}"
         );
     }

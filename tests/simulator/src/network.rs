@@ -1,7 +1,4 @@
-//! The network: who reaches whom, how late and how often not.
-//!
-//! Owns delay, loss, duplicates and the order of arrival. Knows places and processes, not what they say. Refuses to deliver
-//! what was sent across a cut.
+//! The simulated network: reachability, delay, loss, duplicates and reordering. Nothing is delivered across a cut.
 
 use crate::matrix;
 use crate::scenario::Network as Spec;
@@ -13,15 +10,15 @@ use rand::{RngExt, SeedableRng};
 use std::path::Path;
 use tidegate_domain::{Fleet, RegionIx};
 
-/// Linux' first retransmission of a connection attempt, and its least of data (RFC 6298, tcp(7)).
+/// Linux's initial SYN retransmission timeout and minimum data retransmission timeout (RFC 6298, tcp(7)).
 const SYN_AGAIN: Nanos = SECOND;
 const DATA_AGAIN: Nanos = 200 * MILLI;
-/// An exchange that took so many retransmissions is given up here: every probe's time-out is over by then.
+/// Retransmissions after which an exchange is abandoned. Every probe has timed out by then.
 const AGAIN_MAX: u32 = 4;
-/// The most by which a reordered datagram falls behind.
+/// Maximum extra delay of a reordered datagram.
 pub(crate) const REORDER: Nanos = 50 * MILLI;
 
-/// What hinders one process.
+/// Network impairments of one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Hindered {
     pub(crate) mute: bool,
@@ -30,35 +27,35 @@ pub(crate) struct Hindered {
     pub(crate) loss: Share,
 }
 
-/// What is lost of a place's traffic with all others.
+/// Which directions of a region's external traffic are dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Shut {
-    /// What is sent from there.
+    /// Outbound.
     pub(crate) out: bool,
-    /// What is sent there.
+    /// Inbound.
     pub(crate) into: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Network {
     spec: Spec,
-    /// One way, by place and place.
+    /// One-way latency by pair of regions.
     delay: Vec<Vec<Nanos>>,
     places: Vec<RegionIx>,
     pub(crate) hindered: Vec<Hindered>,
-    /// Places without a way out, or in.
+    /// Cut directions by region.
     pub(crate) cut: Vec<Shut>,
-    /// Pairs of places without a way from the first to the second.
+    /// Pairs of regions with no path from the first to the second.
     pub(crate) severed: Vec<(RegionIx, RegionIx)>,
-    /// The parts of a split network: places of two parts have no way to each other.
+    /// Partition number by region. Regions in different partitions cannot reach each other.
     pub(crate) part: Vec<usize>,
-    /// Links go from one process to a process or a place.
+    /// Burst loss. A link goes from a process to a process or a region.
     pub(crate) weather: Option<Weather>,
     rng: StdRng,
 }
 
 impl Network {
-    /// `places` says where each process stands.
+    /// `places` gives each process's region.
     pub(crate) fn new(spec: &Spec, fleet: &Fleet, places: Vec<RegionIx>, folder: &Path, seed: u64) -> Result<Self> {
         let mut rng = StdRng::seed_from_u64(seed);
         let matrix = spec.latency.as_ref().map(|l| matrix::read(l, fleet, folder)).transpose()?;
@@ -74,35 +71,35 @@ impl Network {
         Ok(Self { spec: spec.clone(), delay, places, hindered, cut, part, severed: Vec::new(), weather, rng })
     }
 
-    /// Whether what is sent from `a` comes to `b`.
+    /// Whether packets from `a` reach `b`.
     fn way(&self, a: RegionIx, b: RegionIx) -> bool {
         let open = !self.cut[a.at()].out && !self.cut[b.at()].into && self.part[a.at()] == self.part[b.at()];
         a == b || (open && !self.severed.contains(&(a, b)))
     }
 
-    /// Whether somebody at `a` can ask something at `b`: that needs the way there and the way back.
+    /// Whether `a` and `b` can exchange packets in both directions.
     pub(crate) fn is_open(&self, a: RegionIx, b: RegionIx) -> bool {
         self.way(a, b) && self.way(b, a)
     }
 
-    /// Whether a place has no way out, or none in.
+    /// Whether a region is cut off in either direction.
     pub(crate) fn is_cut(&self, place: RegionIx) -> bool {
         self.cut[place.at()] != Shut::default()
     }
 
-    /// Whether a process's place is cut off, or on the smaller side of a split.
+    /// Whether a process's region is cut off or on the smaller side of a partition.
     pub(crate) fn is_apart(&self, process: usize) -> bool {
         let place = self.places[process];
         self.is_cut(place) || self.part[place.at()] != 0
     }
 
-    /// Whether a process can ask nothing of a place, whatever it does.
+    /// Whether a process cannot complete any request to a region.
     pub(crate) fn is_lost(&self, process: usize, place: RegionIx) -> bool {
         let Hindered { mute, deaf, .. } = self.hindered[process];
         mute || deaf || !self.is_open(self.places[process], place)
     }
 
-    /// When a datagram arrives, after now: not at all, once, or twice.
+    /// Delays after which a datagram arrives: none, one or two.
     pub(crate) fn datagram(&mut self, from: usize, to: usize, now: Nanos) -> Vec<Nanos> {
         let (sender, receiver) = (self.hindered[from], self.hindered[to]);
         let shut = sender.mute || receiver.deaf || sender.gossip_cut || receiver.gossip_cut;
@@ -121,7 +118,7 @@ impl Network {
         arrivals
     }
 
-    /// How long it takes to open a connection to a place, ask and be answered; none: longer than anybody waits.
+    /// Time to connect to a region and complete a request. `None` if longer than any timeout.
     pub(crate) fn exchange(&mut self, from: usize, to: RegionIx, now: Nanos) -> Option<Nanos> {
         if self.is_lost(from, to) {
             return None;
@@ -142,19 +139,19 @@ impl Network {
         Some(took)
     }
 
-    /// How long a connection to another process's machine takes to open; none: it does not.
+    /// Time to connect to another process's host. `None` if it fails.
     pub(crate) fn connect(&mut self, from: usize, to: usize, now: Nanos) -> Option<Nanos> {
         let shut = self.hindered[to].mute || self.hindered[to].deaf;
         if shut { None } else { self.exchange(from, self.places[to], now).map(|t| t / 2) }
     }
 
-    /// How long a message takes from a process to a place, over a connection that stands; none: it does not arrive.
+    /// Latency from a process to a region over an open connection. `None` if the message is lost.
     pub(crate) fn there(&mut self, process: usize, place: RegionIx, now: Nanos) -> Option<Nanos> {
         let open = !self.hindered[process].mute && self.way(self.places[process], place);
         if open { self.carried(process, place, now) } else { None }
     }
 
-    /// The same from the place to the process.
+    /// The same from the region to the process.
     pub(crate) fn back(&mut self, process: usize, place: RegionIx, now: Nanos) -> Option<Nanos> {
         let open = !self.hindered[process].deaf && self.way(place, self.places[process]);
         if open { self.carried(process, place, now) } else { None }
@@ -172,12 +169,12 @@ impl Network {
         None
     }
 
-    /// There and back between two places, where nothing is lost.
+    /// Round trip between two regions without loss.
     pub(crate) fn round_trip(&self, a: RegionIx, b: RegionIx) -> Nanos {
         self.delay[a.at()][b.at()] + self.delay[b.at()][a.at()]
     }
 
-    /// The same to a host outside the fleet, as far away as the own place is wide.
+    /// Request time to a host outside the fleet, using the latency within the process's own region.
     pub(crate) fn outside(&mut self, from: usize, now: Nanos) -> Option<Nanos> {
         let place = self.places[from];
         if self.is_cut(place) { None } else { self.exchange(from, place, now) }

@@ -1,6 +1,4 @@
-//! The members of a store that several servers share: who leads them, and for how long nobody does.
-//!
-//! Owns the choice of a leader. Refuses to keep anything: what is stored is stored once, whoever leads.
+//! Leader election among the members of the shared store. The data itself is stored once, whichever member leads.
 
 use crate::units::{Nanos, SECOND};
 use rand::RngExt;
@@ -8,15 +6,15 @@ use rand::rngs::StdRng;
 use std::ops::Range;
 use tidegate_domain::RegionIx;
 
-/// Members of an etcd that miss their leader wait for a second, and up to one more that each draws, before they vote.
+/// etcd's election timeout: one second plus up to one more at random.
 const ELECTION: Range<Nanos> = SECOND..2 * SECOND;
 
 #[derive(Debug)]
 pub(crate) struct Quorum {
-    /// Where each member stands.
+    /// Each member's region.
     pub(crate) places: Vec<RegionIx>,
     leader: Option<usize>,
-    /// Who leads from then on.
+    /// The next leader and when it takes over.
     next: Option<(Nanos, usize)>,
 }
 
@@ -26,7 +24,7 @@ impl Quorum {
         Self { places, leader, next: None }
     }
 
-    /// Where the leader stands; none: there is none now.
+    /// The leader's region, if there is a leader.
     pub(crate) fn leader(&mut self, now: Nanos) -> Option<RegionIx> {
         if let Some((_, next)) = self.next.take_if(|(at, _)| *at <= now) {
             self.leader = Some(next);
@@ -34,7 +32,7 @@ impl Quorum {
         self.leader.map(|leader| self.places[leader])
     }
 
-    /// Ways or machines have changed. `way` says whether the members at two places live and hear each other.
+    /// Re-evaluates leadership after a change. `way` says whether the members in two regions are alive and connected.
     pub(crate) fn turn(&mut self, now: Nanos, rng: &mut StdRng, way: impl Fn(RegionIx, RegionIx) -> bool) {
         self.leader(now);
         let places = &self.places;
@@ -62,13 +60,13 @@ mod tests {
         let without = |lost: Vec<RegionIx>| move |a: RegionIx, b: RegionIx| !lost.contains(&a) && !lost.contains(&b);
         let others: Vec<RegionIx> = quorum.places.iter().copied().filter(|p| *p != first).collect();
         quorum.turn(SECOND, &mut rng, without(vec![others[0]]));
-        assert_eq!(quorum.leader(SECOND), Some(first), "it keeps most of them");
+        assert_eq!(quorum.leader(SECOND), Some(first), "it still has a majority");
         quorum.turn(2 * SECOND, &mut rng, without(vec![first]));
         assert_eq!(quorum.leader(3 * SECOND - 1), None);
         let second = quorum.leader(4 * SECOND).unwrap();
         assert!(others.contains(&second));
         quorum.turn(5 * SECOND, &mut rng, without(vec![first, second]));
-        assert_eq!(quorum.leader(100 * SECOND), None, "one of three decides nothing");
+        assert_eq!(quorum.leader(100 * SECOND), None, "one of three is not a majority");
         quorum.turn(100 * SECOND, &mut rng, |_, _| true);
         assert!(quorum.leader(102 * SECOND).is_some());
     }

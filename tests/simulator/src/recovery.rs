@@ -1,7 +1,5 @@
-//! After the repair: what is well again is called so, and carries what it did before.
-//!
-//! Owns since when nothing ails a place and those who look at it, and what is said against it all the same. Refuses to judge while
-//! anything is wrong there: that is the watch's.
+//! Checks recovery: after a repair, a location must be declared healthy and get its traffic back. Applies only while
+//! neither the location nor its observers have a fault.
 
 use crate::faults::{Planned, Whom};
 use crate::lighter::carried;
@@ -14,56 +12,56 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{Accused, Fleet, Health, Plan, ProviderIx, RegionIx, Verdict};
 
-/// A prober calls a target erring until so many of its results tell otherwise.
+/// Number of results over which a prober keeps treating a target as intermittent.
 const RESULTS: u64 = 20;
-/// From a result to a server that has judged it, stalls of both included.
+/// Time from a probe result to the server's verdict, including stalls on both sides.
 const TOLD: Nanos = 3 * SECOND;
-/// Edges look at what came of their requests for so long, and what they blame stands for so long after that, twice as long with each
-/// relapse.
+/// The edges' observation window, and how long a passive health check failure lasts after it. The latter doubles with
+/// each relapse.
 const SEEN_FOR: Nanos = 5 * SECOND;
 const BLAMED_FOR: Nanos = 60 * SECOND;
 const RELAPSES_MAX: u64 = 5;
 
-/// One provider and all that stands there.
+/// The state of one provider and everything in it.
 #[derive(Debug, Clone, Copy)]
 struct Place {
-    /// Since when nothing ails it; none: something does.
+    /// Since when it has had no fault. `None` while it has one.
     well: Option<Nanos>,
-    /// So many times, one a minute of a fault, its requests may have begun to fail or to be late: each makes a blame stand longer.
+    /// Possible passive health check failures so far, one per minute of fault. Each lengthens the next ejection.
     blamed: u64,
 }
 
-/// What a server says against a place.
+/// A server's unhealthy verdict on a subject.
 #[derive(Debug, Clone, Copy)]
 struct Said {
     health: Health,
     since: Nanos,
-    /// It was counted.
+    /// Whether it was already counted as false.
     wrong: bool,
 }
 
-/// A provider after a repair there, or after one of the eyes of the server.
+/// A provider's recovery after its own repair or that of its observers.
 #[derive(Debug, Clone)]
 struct Return {
     provider: ProviderIx,
     from: Nanos,
     to: Nanos,
-    /// When the driver had nothing to say against it any more.
+    /// When the leader no longer had an unhealthy verdict on it.
     well: Option<Nanos>,
-    /// What it said last.
+    /// The leader's last unhealthy verdict.
     last: Option<(Accused, Health)>,
 }
 
-/// What a place carried when a fault began there.
+/// The traffic a location carried when a fault began there.
 #[derive(Debug, Clone)]
 struct Load {
     whom: Whom,
     /// The end of the fault.
     mended: Nanos,
     before: u64,
-    /// It carried less.
+    /// Whether its traffic dropped.
     left: bool,
-    /// For how long nothing was wrong with any place, and it did not have that again.
+    /// How long the fleet was fault-free without the traffic returning.
     waited: Nanos,
     again: bool,
 }
@@ -71,18 +69,18 @@ struct Load {
 #[derive(Debug)]
 pub(crate) struct Recovery {
     end: Nanos,
-    /// By index.
+    /// By provider index.
     places: Vec<Place>,
-    /// Since when all servers and all probers but one are well.
+    /// Since when all servers and all but at most one prober have been healthy.
     eyes: Option<Nanos>,
     /// By server.
     said: Vec<BTreeMap<Accused, Said>>,
     returns: Vec<Return>,
-    /// By the number of the fault.
+    /// By fault index.
     loads: BTreeMap<usize, Load>,
 }
 
-/// Whether a fault makes something of a provider ill while it lasts, or the ways there.
+/// Whether a fault affects part of a provider or the paths to it.
 fn ails(f: &Planned, fleet: &Fleet, provider: ProviderIx) -> bool {
     let of_places = matches!(
         f.fault.what,
@@ -95,18 +93,18 @@ fn ails(f: &Planned, fleet: &Fleet, provider: ProviderIx) -> bool {
         _ => false,
     };
     let here = || (0..fleet.regions.len()).map(RegionIx::from).any(|r| own(r) && f.touches(fleet, r));
-    // Wherever the traffic goes it may be ill.
+    // A fault that follows the traffic can affect any provider.
     f.fault.what == What::Follows || of_places && (endpoint || here())
 }
 
-/// Whether edges may blame a place for it, which stands longer than what probers see.
+/// Whether the fault can trip passive health checks, which outlast the probers' findings.
 fn is_blamed(f: &Planned) -> bool {
-    // Before the probers find one endpoint dead, the edges may find its place erring.
+    // Edges may see errors in a region before the probers find the one dead endpoint.
     let one = f.fault.what == What::Down && matches!(f.whom, Whom::Endpoint(_));
     one || matches!(f.fault.what, What::Slow | What::Errs | What::Lies | What::Follows | What::Path)
 }
 
-/// The provider of what is accused.
+/// The provider that a subject belongs to.
 fn provider(fleet: &Fleet, accused: Accused) -> ProviderIx {
     match accused {
         Accused::Provider(p) => p,
@@ -128,18 +126,18 @@ impl Recovery {
         }
     }
 
-    /// Since when nothing is wrong with a provider nor with those who look at it.
+    /// Since when a provider and its observers have been fault-free.
     fn clear(&self, provider: ProviderIx) -> Option<Nanos> {
         Some(self.places[provider.at()].well?.max(self.eyes?))
     }
 
-    /// Since when that is so of all.
+    /// Since when all providers and observers have been fault-free.
     fn calm(&self) -> Option<Nanos> {
         let all = (0..self.places.len()).map(|p| self.clear(p.into()));
         all.collect::<Option<Vec<Nanos>>>()?.into_iter().max()
     }
 
-    /// How long what is said against a place may outlast its illness, and anything be said against what is well.
+    /// How long an unhealthy verdict may outlast its fault, or persist on a healthy subject.
     fn time(&self, fleet: &Fleet, provider: ProviderIx) -> Nanos {
         let check = |s: &tidegate_domain::Service| s.check.interval.0 * RESULTS + s.check.timeout.0;
         let probed = fleet.services.iter().map(check).max().unwrap_or(0) + fleet.rules.up_after.0;
@@ -150,7 +148,7 @@ impl Recovery {
         probed * MILLI + TOLD + blamed
     }
 
-    /// Faults began or ended.
+    /// Called when faults begin or end.
     pub(crate) fn turn(
         &mut self,
         fleet: &Fleet,
@@ -188,8 +186,8 @@ impl Recovery {
         }
     }
 
-    /// Places that have just fallen ill, with what they carry. Where another has not got back yet what it lost, nobody can tell
-    /// what is usual.
+    /// Records the traffic of newly faulty locations. Skipped while another location is still recovering, since there
+    /// is no baseline then.
     fn begin_loads(&mut self, fleet: &Fleet, all: &[Planned], plan: &Plan) {
         let ill = |f: &Planned| matches!(f.fault.what, What::Down | What::Cut | What::Slow | What::Errs | What::Lies);
         let usual = self.loads.values().all(|l| !l.left || l.again);
@@ -203,7 +201,7 @@ impl Recovery {
         }
     }
 
-    /// A plan was published, or time went by.
+    /// Updates traffic recovery after a plan is published or time passes.
     pub(crate) fn weigh(&mut self, fleet: &Fleet, plan: &Plan, now: Nanos) {
         let calm = self.calm();
         for load in self.loads.values_mut().filter(|l| !l.again) {
@@ -216,7 +214,8 @@ impl Recovery {
         }
     }
 
-    /// What a server says now. What is against a place that has been well for long enough, told once as long as it stands.
+    /// Records a server's current verdicts. Returns the subjects that are still marked unhealthy long after recovery,
+    /// once each.
     fn look(&mut self, fleet: &Fleet, (server, drives): (usize, bool), all: &[Verdict], now: Nanos) -> Vec<Accused> {
         let mut wrong = Vec::new();
         for verdict in all {
@@ -244,12 +243,12 @@ impl Recovery {
         wrong
     }
 
-    /// A Down verdict of a server was false from the first: it need not be counted again.
+    /// Marks a Down verdict as already counted false.
     pub(crate) fn counted(&mut self, server: usize, accused: Accused, now: Nanos) {
         self.said[server].insert(accused, Said { health: Health::Down, since: now, wrong: true });
     }
 
-    /// Of whom the driver has nothing to say any more is back.
+    /// Marks providers as recovered once the leader has no unhealthy verdict on them.
     fn come_back(&mut self, fleet: &Fleet, server: usize, now: Nanos) {
         let said = &self.said[server];
         for back in self.returns.iter_mut().filter(|r| r.to == self.end && r.well.is_none()) {
@@ -260,20 +259,20 @@ impl Recovery {
         }
     }
 
-    /// Of each provider that was called anything but well when the last fault there ended, for how long nothing was wrong then, and
-    /// after how long all there was called well.
+    /// For each provider that was unhealthy when its last fault ended: the fault-free duration, and the time until all
+    /// of it was declared healthy.
     pub(crate) fn returns(&self) -> Vec<Lasted> {
         let of = |r: &Return| Lasted { lasted: r.to - r.from, found: r.well.map(|at| at - r.from) };
         self.returns.iter().filter(|r| r.last.is_some()).map(of).collect()
     }
 
-    /// Of each place that lost weight to a fault, for how long nothing was wrong anywhere after it, until it had that again.
+    /// For each location that lost weight to a fault: the fault-free time until it got it back.
     pub(crate) fn loads(&self) -> Vec<Lasted> {
         let of = |l: &Load| Lasted { lasted: l.waited, found: l.again.then_some(l.waited) };
         self.loads.values().filter(|l| l.left).map(of).collect()
     }
 
-    /// What does not meet the expectations, in sentences.
+    /// Messages for the expectations that were not met.
     pub(crate) fn unmet(&self, fleet: &Fleet, expect: &Expect) -> Vec<String> {
         let mut out = Vec::new();
         let after = |found: Option<Nanos>| found.map_or("never".to_owned(), |t| format!("after {} ms", t / MILLI));
@@ -284,7 +283,7 @@ impl Recovery {
                 let (said, ms) = (format!("{} {health:?}", fleet.accused_name(accused)), limit.0 / MILLI);
                 let after = after(lasted.found);
                 out.push(format!(
-                    "{name}, mended at {at} s, was called well {after} (last: {said}), expected within {ms} ms"
+                    "{name}, repaired at {at} s, was declared healthy {after} (last: {said}), expected within {ms} ms"
                 ));
             }
         }
@@ -294,7 +293,7 @@ impl Recovery {
                 let (name, at, ms) = (load.whom.name(fleet), load.mended / SECOND, limit.0 / MILLI);
                 let after = after(lasted.found);
                 out.push(format!(
-                    "{name}, mended at {at} s, carried what it had before {after}, expected within {ms} ms"
+                    "{name}, repaired at {at} s, regained its traffic {after}, expected within {ms} ms"
                 ));
             }
         }
@@ -303,7 +302,7 @@ impl Recovery {
 }
 
 impl World {
-    /// A second is over, or a verdict has changed.
+    /// Checks recovery every second and when a verdict changes.
     pub(crate) fn recover(&mut self) {
         let (fleet, now, driver) = (Arc::clone(&self.fleet), self.now, self.driver());
         for server in 0..self.servers.len() {
@@ -314,7 +313,7 @@ impl World {
                 self.watch.outlived += 1;
                 self.watch.count_false(accused);
                 let name = fleet.accused_name(accused);
-                self.trace.note(now, || format!("FALSE verdict: {name} is well, and has been for long"));
+                self.trace.note(now, || format!("FALSE verdict: {name} recovered long ago"));
             }
         }
         if let Some(plan) = self.watch.plan.clone() {
@@ -346,8 +345,8 @@ spec:
         Scenario::parse(&TEXT.replace("WHAT", what).replace("EXPECT", expect), Path::new("again.yaml")).unwrap()
     }
 
-    /// What a run says in which backends go on as they are after the repair: the product calls them down for ever, as it does here
-    /// with good reason, and as a product that forgets to look again would.
+    /// Runs with backends that stay broken after the repair, so the verdicts persist as if the product never
+    /// re-evaluated them. Returns the violations.
     fn stuck(what: &str, expect: &str) -> Vec<String> {
         let scenario = scenario(what, expect);
         let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
@@ -368,9 +367,9 @@ spec:
             assert_eq!(outcome.broken, Vec::<String>::new());
             assert!(!stuck(DOWN, expect).is_empty(), "{expect}");
         }
-        // A provider, its three regions, and two endpoints in each; each counts once, however long it stands.
+        // A provider, its three regions and two endpoints in each. Each counts once, however long it lasts.
         let said = stuck(DOWN, "falseVerdicts: 0");
-        assert!(said[0].starts_with("10 verdicts on what was not so, 10 of them long after the repair"), "{said:?}");
+        assert!(said[0].starts_with("10 false verdicts, 10 of them long after the repair"), "{said:?}");
     }
 
     #[test]
@@ -384,11 +383,11 @@ spec:
             let verdict = Verdict { accused, health, since, electorate, eligible, agreeing, agreeing_providers, votes };
             recovery.look(&fleet, (0, true), &[verdict], second * SECOND).len()
         };
-        // Twenty probes, `upAfter` and the way of the reports are 18 s.
+        // Twenty probes, `upAfter` and report delivery add up to 18 s.
         assert_eq!([31, 48, 49, 50].map(|second| at(second, Health::Degraded)), [0, 0, 1, 0]);
-        assert_eq!([51, 68, 69].map(|second| at(second, Health::Down)), [0, 0, 1], "something else is said");
+        assert_eq!([51, 68, 69].map(|second| at(second, Health::Down)), [0, 0, 1], "a different verdict restarts the timer");
         assert_eq!([70, 71, 88].map(|second| at(second, Health::Healthy)), [0; 3]);
-        assert_eq!([89, 120].map(|second| at(second, Health::Unknown)), [0; 2], "that is no accusation");
+        assert_eq!([89, 120].map(|second| at(second, Health::Unknown)), [0; 2], "Unknown is not an unhealthy verdict");
     }
 
     #[test]
@@ -400,7 +399,7 @@ spec:
         let took = outcome.again[0].found.unwrap();
         assert!(took > 4 * SECOND, "up slow: {took} ns");
         let said = stuck(DOWN, expect).join("; ");
-        assert!(said.contains("aws, mended at 55 s, was called well never (last: "), "{said}");
+        assert!(said.contains("aws, repaired at 55 s, was declared healthy never (last: "), "{said}");
     }
 
     #[test]
@@ -415,7 +414,7 @@ spec:
         assert_eq!((soon.broken, soon.refilled.len()), (vec![], 1));
         let said = played(1_800_000).broken.join("; ");
         assert!(
-            said.contains("aws, mended at 55 s, carried what it had before never, expected within 80000 ms"),
+            said.contains("aws, repaired at 55 s, regained its traffic never, expected within 80000 ms"),
             "{said}"
         );
     }

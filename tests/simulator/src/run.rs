@@ -1,6 +1,4 @@
-//! Runs seeds, several at once, and adds up what came of them.
-//!
-//! Owns the outcome of a run and whose seed it is. Refuses to hide a seed that failed to run at all.
+//! Runs seeds in parallel and summarises their outcomes. A seed that fails to run is reported as a failure.
 
 use crate::bytes::Pace;
 use crate::caught::caught;
@@ -18,86 +16,86 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tidegate_controller::Candidate;
 use tidegate_controller::policy::Bundle;
 
-/// What came of one seed.
+/// The result of one seed.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
-    /// Which.
+    /// The seed.
     pub seed: u64,
-    /// SHA-256 over every event in its order: two runs of one seed have the same.
+    /// SHA-256 over all events in order. Equal for two runs of one seed.
     pub hash: [u8; 32],
-    /// Events.
+    /// Number of events.
     pub events: u64,
     /// Virtual seconds, times processes.
     pub node_seconds: u64,
-    /// Faults of the scenario that began.
+    /// Scenario faults that began.
     pub faults: u64,
-    /// Stalls of single processes, beside those.
+    /// Additional stalls of single processes.
     pub stalls: u64,
-    /// Bad times of whole hosts that took something, beside those.
+    /// Additional host-wide loss bursts that dropped something.
     pub bad_hosts: u64,
-    /// The same of single links.
+    /// The same for single links.
     pub bad_links: u64,
     /// Verdicts checked.
     pub verdicts: u64,
     /// Decisions that replayed to the same bytes.
     pub replayed: u64,
-    /// Moves.
+    /// Number of traffic moves.
     pub moves: u64,
-    /// Down verdicts on what was well, within the first 30 s.
+    /// Down verdicts on healthy subjects within the first 30 s.
     pub false_at_start: u64,
-    /// The same later.
+    /// The same after the first 30 s.
     pub false_verdicts: u64,
-    /// Down verdicts on endpoints that were only gray, beside those.
+    /// Down verdicts on endpoints that were only gray, counted separately.
     pub gray_downs: u64,
-    /// Paths, gossips and probers that were found in trouble and were well.
+    /// False findings about paths, gossip and probers.
     pub false_findings: u64,
-    /// Well members called down by well ones.
+    /// Healthy members declared down by healthy ones.
     pub false_member_downs: u64,
     /// New generations of members.
     pub renewals: u64,
-    /// Losses of places, and after how long their verdict came.
+    /// Location outages and the time to their verdicts.
     pub losses: Vec<Lasted>,
-    /// From the beginning of faults of places that serve badly, or are not reached by some, until these carried less.
+    /// Time from each degradation or path fault until traffic was reduced.
     pub lighter: Vec<Nanos>,
-    /// Troubles of providers' APIs, and after how long they were found.
+    /// Provider API outages and the time to detect them.
     pub apis: Vec<Lasted>,
-    /// Where several servers are: how long nobody drove, until another did.
+    /// With several servers, the leaderless time of each leader change.
     pub drivers: Vec<Nanos>,
-    /// Writes that came to the store under a term that was over.
+    /// Writes that reached the store under an old term.
     pub late_writes: u64,
-    /// Killed probers, and after how long every member knew.
+    /// Killed probers and the time until every member knew.
     pub deaths: Vec<Lasted>,
-    /// Providers at which, or at whose watchers, the last fault had ended, and after how long all there was called well.
+    /// Time from the end of a provider's (or its observers') last fault until all of it was declared healthy.
     pub again: Vec<Lasted>,
-    /// Places that had lost weight to a fault, and how long it took without any fault until they had it again.
+    /// Fault-free time until a location regained the weight it lost.
     pub refilled: Vec<Lasted>,
-    /// From the end of each split until every member had every other again; none: it did not come to that.
+    /// Time from the end of each partition until membership converged. `None` if it never did.
     pub met: Vec<Option<Nanos>>,
-    /// Bytes a second that members sent while nothing disturbed them.
+    /// Members' bandwidth in steady state.
     pub steady: Option<Pace>,
     /// The same in the 10 s after the worst loss.
     pub after_loss: Option<Pace>,
-    /// How often each expectation was judged that speaks of something that must happen first, by its key in the file.
+    /// How often each fault-dependent expectation was exercised, by its key in the file.
     pub judged: Vec<(&'static str, u64)>,
-    /// What may never be, or was not expected.
+    /// Violated invariants and unmet expectations.
     pub broken: Vec<String>,
-    /// Dense lines, where they were asked for.
+    /// The trace, if requested.
     pub lines: Vec<String>,
 }
 
 impl Outcome {
-    /// Everything that went wrong with a place, a process or a host. Single links have bad times all the time: they are the
-    /// network, and no faults.
+    /// Faults injected into locations, processes and hosts. Link loss bursts are part of the network model and do not
+    /// count.
     #[must_use]
     pub fn injected(&self) -> u64 {
         self.faults + self.stalls + self.bad_hosts
     }
 }
 
-/// The fleet of a scenario, its policy compiled.
+/// Loads a scenario's fleet and compiles its policy.
 ///
 /// # Errors
-/// When the configuration or its policy has faults.
+/// If the configuration or policy is invalid.
 pub fn fleet(scenario: &Scenario) -> Result<Candidate> {
     let loaded = match &scenario.spec.fleet {
         Some(FleetOf::Directory(dir)) => tidegate_config::load_dir(&scenario.folder.join(dir)),
@@ -113,10 +111,10 @@ pub fn fleet(scenario: &Scenario) -> Result<Candidate> {
     Ok(Candidate { fleet: Arc::new(loaded.fleet), bundle: Arc::new(bundle), sources: loaded.sources })
 }
 
-/// One seed. Where the product panics, or a run cannot go on, that is what came of it.
+/// Runs one seed. A panic or runtime error is reported in the outcome.
 ///
 /// # Errors
-/// When there is nothing to run: a scenario that does not fit its fleet.
+/// If the scenario does not fit its fleet.
 pub fn run(scenario: &Scenario, candidate: &Candidate, seed: u64, dense: bool) -> Result<Outcome> {
     let context = || format!("{}: seed {seed}", scenario.file.display());
     let broken = |what: String| Outcome { seed, broken: vec![what], ..Outcome::default() };
@@ -130,13 +128,13 @@ pub fn run(scenario: &Scenario, candidate: &Candidate, seed: u64, dense: bool) -
     }))
 }
 
-/// A world to its end; or what ended it before.
+/// Runs a world to its end, or returns the error that stopped it.
 fn play(scenario: &Scenario, world: &mut World, seed: u64) -> Result<Outcome, String> {
     let end = scenario.spec.lasts.0;
     caught(|| world.run_until(end).map(|()| outcome(scenario, world, seed)))?.map_err(|error| format!("{error:#}"))
 }
 
-/// What came of a world whose time is over.
+/// Collects the outcome of a finished world.
 pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outcome {
     let fleet = Arc::clone(&world.fleet);
     let renewals: u64 = world.processes.iter().filter_map(|p| p.node.as_ref()).map(|n| n.counters().rejoins).sum();
@@ -187,7 +185,7 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
     }
 }
 
-/// Members that send more than is expected.
+/// Violations of the bandwidth limits.
 fn too_much(scenario: &Scenario, world: &World) -> Vec<String> {
     let expect = &scenario.spec.expect;
     let limits = [
@@ -201,22 +199,22 @@ fn too_much(scenario: &Scenario, world: &World) -> Vec<String> {
     limits.into_iter().filter_map(over).collect()
 }
 
-/// What does not hold of all seeds together.
+/// An expectation over all seeds that was not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Together {
-    /// In a sentence.
+    /// The message.
     pub what: String,
-    /// The seed that shows it most; none: it is none's more than another's.
+    /// The worst seed, if one stands out.
     pub worst: Option<u64>,
 }
 
-/// What is expected of all seeds together and does not hold, and what none of them had anything to judge for.
+/// Returns the unmet expectations over all seeds, including those that no seed exercised.
 #[must_use]
 pub fn over_all(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<Together> {
     let expect = &scenario.spec.expect;
     let late = |limit: Option<Nanos>, of: fn(&Outcome) -> &Vec<Lasted>, what: &str| {
         let limit = limit?;
-        // What was over sooner need not have been found.
+        // Faults shorter than the limit need not have been detected.
         let long =
             |o: &Outcome| of(o).iter().filter(|l| l.lasted >= limit).map(|l| l.found.unwrap_or(Nanos::MAX)).max();
         let each = outcomes.iter().flat_map(of).filter(|l| l.lasted >= limit);
@@ -238,26 +236,26 @@ pub fn over_all(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<Together> {
         *judged.entry(key).or_default() += times;
     }
     let idle = judged.into_iter().filter(|(_, times)| *times == 0).map(|(key, _)| Together {
-        what: format!("`{key}` was judged 0 times: what it speaks of did not happen, or not for long enough"),
+        what: format!("`{key}` was exercised 0 times: its fault did not happen, or did not last long enough"),
         worst: None,
     });
     verdicts.into_iter().chain(all_see).chain(idle).collect()
 }
 
-/// A moment of a run, as it is told.
+/// Formats a time within a run.
 pub(crate) fn moment(at: Nanos) -> String {
     format!("{}.{:03} s", at / SECOND, at % SECOND / MILLI)
 }
 
-/// These seeds of one scenario, on every core; in the order of the seeds.
+/// Runs these seeds on all cores and returns the outcomes in seed order.
 ///
 /// # Errors
-/// When one cannot run.
+/// If one cannot run.
 pub fn run_all(scenario: &Scenario, candidate: &Candidate, seeds: &[u64]) -> Result<Vec<Outcome>> {
     on_all_cores(seeds, |seed| run(scenario, candidate, seed, false)).into_iter().collect()
 }
 
-/// What `play` makes of each seed, by rising seed.
+/// Runs `play` for each seed in parallel and returns the results in seed order.
 pub(crate) fn on_all_cores<T: Send>(seeds: &[u64], play: impl Fn(u64) -> T + Sync) -> Vec<T> {
     let next = AtomicUsize::new(0);
     let all = Mutex::new(Vec::new());
@@ -278,7 +276,7 @@ pub(crate) fn on_all_cores<T: Send>(seeds: &[u64], play: impl Fn(u64) -> T + Syn
     all.into_iter().map(|(_, outcome)| outcome).collect()
 }
 
-/// The `q`-th part of the values, 0 to 100; none where there are none.
+/// The `q`-th percentile, 0 to 100. `None` if there are no values.
 #[must_use]
 pub fn quantile(values: &mut [Nanos], q: usize) -> Option<Nanos> {
     values.sort_unstable();
@@ -286,7 +284,7 @@ pub fn quantile(values: &mut [Nanos], q: usize) -> Option<Nanos> {
     values.get(at).copied()
 }
 
-/// One scenario's sum, as lines for people.
+/// A readable summary of one scenario.
 #[must_use]
 pub fn line(name: &str, outcomes: &[Outcome]) -> String {
     let sum = |get: fn(&Outcome) -> u64| outcomes.iter().map(get).sum::<u64>();
@@ -294,9 +292,7 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
     let broken = outcomes.iter().filter(|o| !o.broken.is_empty()).count();
     let fewest = outcomes.iter().map(Outcome::injected).min().unwrap_or(0);
     let mut out = format!(
-        "{name:<22} {:>6} seeds {hours:>8.1} node-h {:>7} verdicts {:>4} false (and {} at the start, {} of what was gray) \
-         {:>4} findings false {:>4} member downs false {:>4} renewals {:>6} moves   {}\n    injected: {} faults of the file, \
-         {} stalls of single processes, {} bad times of whole hosts, together {fewest} a seed or more; {} bad times of links",
+        "{name:<22} {:>6} seeds {hours:>8.1} node-h {:>7} verdicts {:>4} false (and {} at the start, {} on gray targets) {:>4} findings false {:>4} member downs false {:>4} renewals {:>6} moves   {}\n    injected: {} scenario faults, {} process stalls, {} host loss bursts, together at least {fewest} a seed; {} link loss bursts",
         outcomes.len(),
         sum(|o| o.verdicts),
         sum(|o| o.false_verdicts),
@@ -313,22 +309,22 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
         sum(|o| o.bad_links),
     );
     let found = |of: fn(&Outcome) -> &Vec<Lasted>| outcomes.iter().flat_map(of).filter_map(|l| l.found).collect();
-    times(&mut out, "places lost, to the verdict", found(|o| &o.losses));
+    times(&mut out, "location outages, until the verdict", found(|o| &o.losses));
     let found_all = |of: fn(&Outcome) -> &Vec<Nanos>| outcomes.iter().flat_map(of).copied().collect();
-    times(&mut out, "providers mended, until all there was called well", found(|o| &o.again));
-    times(&mut out, "places mended, until they carried what they had before", found(|o| &o.refilled));
+    times(&mut out, "provider repairs, until declared healthy", found(|o| &o.again));
+    times(&mut out, "location repairs, until traffic returned", found(|o| &o.refilled));
     let lighter = found_all(|o| &o.lighter);
-    times(&mut out, "places that served badly or were not reached, until they carried less", lighter);
-    times(&mut out, "APIs in trouble, until they were found so", found(|o| &o.apis));
-    times(&mut out, "drivers lost, until another drove", found_all(|o| &o.drivers));
+    times(&mut out, "degraded or unreachable locations, until traffic was reduced", lighter);
+    times(&mut out, "API outages, until detected", found(|o| &o.apis));
+    times(&mut out, "leader losses, until a new leader", found_all(|o| &o.drivers));
     let late = sum(|o| o.late_writes);
     if late > 0 {
-        out += &format!("\n    {late} writes came under a term that was over");
+        out += &format!("\n    {late} writes arrived under an old term");
     }
-    times(&mut out, "probers killed, to the last member that knew", found(|o| &o.deaths));
+    times(&mut out, "probers killed, until the last member knew", found(|o| &o.deaths));
     times(
         &mut out,
-        "splits healed, until all had all",
+        "partitions healed, until membership converged",
         outcomes.iter().flat_map(|o| o.met.iter().flatten()).copied().collect(),
     );
     paces(

@@ -1,8 +1,4 @@
-//! A scenario: what runs, on what network, what goes wrong and what is expected. A file, so that one is added without
-//! touching Rust.
-//!
-//! Owns the file's form and its check against the fleet. Refuses unknown keys, names that the fleet does not have and
-//! expectations of nothing.
+//! The scenario file format: fleet, network, faults and expectations. Unknown keys and empty expectations are rejected.
 
 use crate::described::Described;
 use crate::units::{Drift, Length, Share, Span, some_whole, whole};
@@ -13,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 mod keys;
 
-/// A whole file.
+/// A scenario file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Scenario {
@@ -21,57 +17,57 @@ pub struct Scenario {
     pub api_version: String,
     /// `Scenario`.
     pub kind: String,
-    /// How it is called on the command line.
+    /// Its name on the command line.
     pub name: String,
-    /// The rest.
+    /// The scenario's content.
     pub spec: Spec,
-    /// Where it was read from: paths in it are relative to this.
+    /// The file's directory. Paths in the file are relative to it.
     #[serde(skip)]
     pub folder: PathBuf,
-    /// The file itself, for what is said of it.
+    /// The file's path, for messages.
     #[serde(skip)]
     pub file: PathBuf,
 }
 
-/// What is simulated.
+/// The setup, faults and expectations of a scenario.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Spec {
-    /// In a sentence, for people.
+    /// A one-sentence description.
     pub about: String,
-    /// Played only when it is named: too dear for `--scenario all`.
+    /// Run only when named, because it is too expensive for `--scenario all`.
     #[serde(default)]
     pub alone: bool,
-    /// Configuration directory, or a description; without it the shipped example.
+    /// A configuration directory or a fleet size. Defaults to the shipped example.
     pub fleet: Option<FleetOf>,
-    /// Members of the gossip and nothing else: no server, no targets, no reports.
+    /// Simulate gossip members only, with no server, targets or reports.
     #[serde(default)]
     pub gossip_only: bool,
-    /// Whether edges say what came of their requests; without it the probers alone can find a place gray.
+    /// Whether edges send load reports. Without them only probers can detect gray failures.
     #[serde(default = "yes")]
     pub load_reports: bool,
     /// Virtual time of one seed.
     pub lasts: Length,
-    /// Moves and verdicts before this belong to the start, when nobody has a history yet; without it the first 30 s.
+    /// Moves and verdicts before this time count as startup. Defaults to 30 s.
     pub settles: Option<Length>,
-    /// Where the server stands; without it the first place for vantages only.
+    /// The server's region. Defaults to the first vantage-only region.
     pub server: Option<String>,
-    /// Where each of several servers stands, which share an etcd; instead of `server`.
+    /// The regions of several servers that share an etcd. Replaces `server`.
     #[serde(default)]
     pub servers: Vec<String>,
-    /// Where the members of that etcd stand; without it one beside each server.
+    /// The regions of that etcd's members. Defaults to one next to each server.
     #[serde(default)]
     pub members: Vec<String>,
-    /// Datagrams and connections.
+    /// The network model.
     pub network: Network,
-    /// Every process stands still now and then.
+    /// Random stalls of every process.
     pub stalls: Option<Stalls>,
-    /// What goes wrong, when.
+    /// Scheduled faults.
     #[serde(default)]
     pub faults: Vec<Fault>,
-    /// Faults drawn by the seed, beside those.
+    /// Additional faults drawn from the seed.
     pub random: Option<Random>,
-    /// What must come of it.
+    /// The expected results.
     pub expect: Expect,
 }
 
@@ -84,7 +80,7 @@ fn yes() -> bool {
 pub enum FleetOf {
     /// A configuration directory, relative to the scenario's file.
     Directory(PathBuf),
-    /// Made from a few numbers.
+    /// Generated from a few numbers.
     Described(Described),
 }
 impl<'de> Deserialize<'de> for FleetOf {
@@ -108,102 +104,104 @@ impl<'de> Deserialize<'de> for FleetOf {
     }
 }
 
-/// Between any two processes, each direction by itself.
+/// The network between any two processes. Directions are independent.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Network {
-    /// One way, where no matrix says otherwise.
+    /// One-way latency, unless a matrix overrides it.
     pub delay: Span,
-    /// Round trips between places.
+    /// Round trips between locations.
     pub latency: Option<Latency>,
-    /// Added to each datagram's delay, drawn anew.
+    /// Maximum random delay added to each datagram.
     #[serde(default)]
     pub jitter: Length,
-    /// Each datagram by itself.
+    /// Independent loss per datagram.
     #[serde(default)]
     pub loss: Share,
-    /// Loss that comes in bursts, beside it.
+    /// Additional loss in bursts.
     pub bursts: Option<Bursts>,
-    /// Arrive twice.
+    /// Share of datagrams that arrive twice.
     #[serde(default)]
     pub duplicates: Share,
-    /// Arrive up to 50 ms later than they would, behind those sent after them.
+    /// Share of datagrams delayed by up to 50 ms, and so reordered.
     #[serde(default)]
     pub reorders: Share,
 }
 
-/// A matrix of round trips in milliseconds: a CSV whose first row and first column name places.
+/// A matrix of round trips in milliseconds: a CSV whose first row and first column name locations.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Latency {
     /// The CSV, relative to the scenario's file.
     pub matrix: PathBuf,
-    /// Region of the fleet to place of the matrix; a region that is not named here stands under its own name.
+    /// Maps fleet regions to matrix locations. Other regions use their own name.
     #[serde(default)]
     pub places: std::collections::BTreeMap<String, String>,
-    /// The matrix's places are dealt out to the fleet's regions, evenly over its rows; instead of names.
+    /// Assign matrix locations to regions evenly over its rows, instead of by name.
     #[serde(default)]
     pub deal: bool,
 }
 
-/// Gilbert-Elliott: a link or a host is good, or bad for a while, and loses only while it is bad (Gilbert 1960, Elliott 1963).
+/// The Gilbert-Elliott model: a link or host alternates between a good and a bad state, and only loses packets in the
+/// bad one (Gilbert 1960, Elliott 1963).
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Bursts {
-    /// Loss over a long time; the rest of the model follows from it.
+    /// Long-run mean loss, from which the burst frequency is derived.
     pub mean: Share,
-    /// Mean length of a bad time; lengths are drawn from an exponential distribution.
+    /// Mean burst length, exponentially distributed.
     pub lasts: Length,
-    /// Loss while it is bad.
+    /// Loss during a burst.
     pub loss: Share,
-    /// So much of the mean comes with bad times of a whole host, which hit all that it sends and gets; the rest with those of
-    /// single links.
+    /// The share of the mean caused by host-wide bursts, which hit all of a host's traffic. The rest comes from single
+    /// links.
     #[serde(default)]
     pub hosts: Share,
 }
 
-/// Each process by itself, at random times.
+/// Random stalls, independent for each process.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Stalls {
     /// Mean time between two stalls of one process; drawn from an exponential distribution.
     pub every: Length,
-    /// How long.
+    /// Duration of a stall.
     pub lasts: Span,
 }
 
-/// One thing that goes wrong.
+/// An injected fault.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(from = "keys::Written")]
 pub struct Fault {
-    /// After the start.
+    /// Time after the start of the run.
     pub at: Span,
-    /// Then it is repaired. A step of a clock and a crash without `lasts` are not.
+    /// Time until repair. A clock step, and a crash without `lasts`, are permanent.
     pub lasts: Span,
-    /// Of what kind.
+    /// The kind of fault.
     pub what: What,
-    /// Of whom: a name, `s1 in p1/r1` of a service there, or `any-provider`, `any-region`, `any-endpoint`, `any-vantage`,
-    /// `server`, `everything`; of several servers also `server-1`, …, `any-server`, `driver`, `driver-provider`.
+    /// The target: a name, `s1 in p1/r1` for a service in a region, or `any-provider`, `any-region`, `any-endpoint`,
+    /// `any-vantage`, `server`, `everything`. With several servers also `server-1`, …, `any-server`, `driver`,
+    /// `driver-provider`.
     pub of: String,
     /// For `down`, `api` and `store-away`.
     pub how: How,
     /// For `lossy`, `errs`, `lies` and `follows`.
     pub share: Share,
-    /// For `slow`: the latency times this. For `lies`: that of the edges' requests alone.
+    /// For `slow`: the latency multiplier. For `lies`: the same, for edge requests only.
     pub times: u32,
-    /// For `clock`: forwards, or backwards where `back` is true.
+    /// For `clock`: the step forwards, or backwards if `back` is true.
     pub step: Length,
-    /// For `clock`: it goes so much too fast while the fault lasts, or too slowly where `back` is true.
+    /// For `clock`: how fast it runs while the fault lasts, or how slow if `back` is true.
     pub drift: Drift,
     /// For `clock`.
     pub back: bool,
-    /// For `path`: the provider, region or client group whose way to `of` is lost.
+    /// For `path`: the provider, region or client group whose path to `of` is broken.
     pub from: Option<String>,
-    /// For `path`: only what `from` sends to `of` is lost. For `cut`: only what `of` sends. The other way is open.
+    /// For `path`: drop only traffic from `from` to `of`. For `cut`: drop only traffic sent by `of`.
     pub one_way: bool,
-    /// For `split`: so many regions are on the smaller side, those of `of` among them.
+    /// For `split`: the number of regions on the smaller side, including that of `of`.
     pub regions: u32,
-    /// What is written of these that only some kinds have, and in which line.
+    /// The kind-specific keys present in the file, with their line numbers.
     keys: Vec<(&'static str, u64)>,
 }
 
@@ -211,33 +209,33 @@ pub struct Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum What {
-    /// Backends of a place do not serve; of a provider, its vantages are gone with it.
+    /// A location's backends do not serve. A provider's vantages go down with it.
     Down,
-    /// Backends answer later.
+    /// Backends answer slowly.
     Slow,
-    /// Backends err now and then.
+    /// Backends return intermittent errors.
     Errs,
-    /// Requests err, or take longer, and the health path answers well and quickly.
+    /// Requests fail or are slow, while the health path stays healthy.
     Lies,
-    /// Requests err, here and wherever more of them go from now on; the health path answers well.
+    /// Requests fail here and wherever traffic increases afterwards, while the health path stays healthy.
     Follows,
-    /// One side has no way to a place that others reach.
+    /// One side cannot reach a location that others can.
     Path,
     /// A prober's process dies; it starts again when the fault ends.
     Crash,
-    /// A process stands still: its timers come late, its datagrams wait.
+    /// A process is frozen: its timers fire late and its datagrams queue.
     Pause,
-    /// Nothing that it sends arrives anywhere, whatever the protocol.
+    /// All its outbound traffic is dropped.
     Mute,
-    /// Nothing that is sent to it arrives.
+    /// All its inbound traffic is dropped.
     Deaf,
-    /// Its datagrams of gossip go nowhere and none reach it; its probes do.
+    /// Its gossip is dropped in both directions, but its probes get through.
     GossipCut,
-    /// The link between it and everybody else loses more.
+    /// Extra loss on all its links.
     Lossy,
-    /// A place is cut off from every other.
+    /// A location is cut off from all others.
     Cut,
-    /// Its region, and others that the seed draws, have no way to all the rest, nor the rest to them.
+    /// Its region and some drawn from the seed are partitioned from the rest.
     Split,
     /// Its wall clock steps, or its clocks go too fast or too slowly.
     Clock,
@@ -247,12 +245,12 @@ pub enum What {
     StoreAway,
     /// The store is full.
     StoreFull,
-    /// The store does what it is asked only when this is over: an etcd chooses a leader, or a disk is slow.
+    /// The store delays all requests until the fault ends, as in an etcd election or with a slow disk.
     StoreStall,
 }
 
 impl What {
-    /// As it is written in a file.
+    /// The keyword in a scenario file.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -278,20 +276,20 @@ impl What {
         }
     }
 
-    /// Of whom it can be, in words.
+    /// Describes the valid targets, for error messages.
     #[must_use]
     pub fn whose(self) -> &'static str {
         match self {
             Self::Down | Self::Slow | Self::Errs | Self::Lies => {
-                "it is of a provider, a region, an endpoint, or of a service in a region"
+                "it applies to a provider, a region, an endpoint, or a service in a region"
             }
-            Self::Cut | Self::Path | Self::Follows => "it is of a provider or a region",
-            Self::Split => "it is of a region, or of `server`",
-            Self::Api => "it is of a provider",
-            Self::StoreFull | Self::StoreStall => "it is of `server`",
-            Self::StoreAway => "it is of `server`, or of one of several",
+            Self::Cut | Self::Path | Self::Follows => "it applies to a provider or a region",
+            Self::Split => "it applies to a region or `server`",
+            Self::Api => "it applies to a provider",
+            Self::StoreFull | Self::StoreStall => "it applies to `server`",
+            Self::StoreAway => "it applies to `server`, or to one of several",
             Self::Crash | Self::Pause | Self::Mute | Self::Deaf | Self::GossipCut | Self::Lossy | Self::Clock => {
-                "it is of a vantage, of `server` or of `everything`"
+                "it applies to a vantage, `server` or `everything`"
             }
         }
     }
@@ -321,76 +319,76 @@ pub struct Random {
     /// How many in one run.
     #[serde(deserialize_with = "whole")]
     pub count: u32,
-    /// Drawn among these; each is placed in time by itself.
+    /// The faults to draw from. Each is timed independently.
     pub among: Vec<Fault>,
 }
 
-/// What must come of it. What is not named is not judged, but for the invariants, which always are.
+/// Expected results. Omitted keys are not checked, but invariants always are.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Expect {
-    /// Down verdicts on what was not down, at most: on what was well, and on what was only gray.
+    /// Maximum Down verdicts on subjects that were healthy or only gray.
     #[serde(deserialize_with = "some_whole")]
     pub false_verdicts: Option<u64>,
-    /// Of these, the ones on regions and providers, at most.
+    /// Maximum of those on regions and providers.
     #[serde(deserialize_with = "some_whole")]
     pub false_region_verdicts: Option<u64>,
-    /// So many Down verdicts on endpoints that were only gray are let through, and are no false verdicts.
+    /// Number of Down verdicts on gray endpoints that do not count as false.
     #[serde(deserialize_with = "some_whole")]
     pub gray_downs: Option<u64>,
-    /// Path failures, cut gossips and cut off probers that were found and were none, at most.
+    /// Maximum false findings of path failures, gossip partitions and cut-off probers.
     #[serde(deserialize_with = "some_whole")]
     pub false_findings: Option<u64>,
-    /// Down verdicts of any kind, from the first second on, at most.
+    /// Maximum Down verdicts of any kind, including startup.
     #[serde(deserialize_with = "some_whole")]
     pub downs: Option<u64>,
-    /// Members called down by a healthy one though they were well, at most.
+    /// Maximum healthy members declared down by a healthy one.
     #[serde(deserialize_with = "some_whole")]
     pub false_member_downs: Option<u64>,
-    /// Members that had to come back under a new generation for nothing, at most.
+    /// Maximum needless rejoins under a new generation.
     #[serde(deserialize_with = "some_whole")]
     pub renewals: Option<u64>,
-    /// Published plans whose weights differ from the one before, once the fleet has settled, at most.
+    /// Maximum plans that change the weights after the fleet has settled.
     #[serde(deserialize_with = "some_whole")]
     pub moves: Option<u64>,
-    /// Of these, the ones before anything was wrong with any place, at most: whoever drives, and however the store does.
+    /// Maximum of those before any location had a fault, regardless of leader changes and store faults.
     #[serde(deserialize_with = "some_whole")]
     pub needless_moves: Option<u64>,
-    /// Of several servers one drives again by then, wherever the driver is lost and another has a way to the store.
+    /// Deadline for a new leader when the leader is lost and another server can reach the store.
     pub driven_within: Option<Length>,
-    /// Every provider or region that is down for longer than this has its verdict by then.
+    /// Deadline for the verdict on a provider or region that stays down at least this long.
     pub verdict_within: Option<Length>,
-    /// And no weight on it by then; of several servers, at any edge.
+    /// Deadline for removing all weight from it; with several servers, at every edge.
     pub moved_within: Option<Length>,
-    /// Every provider or region that is slow, errs or lies for longer than this carries less by then.
+    /// Deadline for reducing traffic to a provider or region with a `slow`, `errs` or `lies` fault.
     pub lighter_within: Option<Length>,
-    /// Every endpoint that is slow, errs or lies for longer than this, and is not down, is left out by then.
+    /// Deadline for ejecting an endpoint with a `slow`, `errs` or `lies` fault.
     pub left_within: Option<Length>,
-    /// After the loss of a `path` from a client group, that group has no weight there by then, and no other group's weights
-    /// have changed while it lasted.
+    /// Deadline for removing a client group's weight from a location after a `path` fault. Other groups' weights must
+    /// not change meanwhile.
     pub path_moved_within: Option<Length>,
-    /// A killed prober is down for every other member by then.
+    /// Deadline for every member to see a killed prober as down.
     pub member_down_within: Option<Length>,
-    /// Over all seeds that are played together: 99 of 100 losses of a provider or region have their verdict by then.
+    /// p99 over all seeds of the time from a provider or region outage to its verdict.
     pub verdict_p99: Option<Length>,
-    /// Over all seeds that are played together: 99 of 100 killed probers are down for every other member by then.
+    /// p99 over all seeds of the time until every member sees a killed prober as down.
     pub all_see_p99: Option<Length>,
-    /// Every provider whose `api` is in trouble for longer than this is found so by then.
+    /// Deadline for detecting an `api` fault.
     pub api_told_within: Option<Length>,
-    /// Providers' APIs found in trouble that were well, at most.
+    /// Maximum healthy provider APIs reported as impaired.
     #[serde(deserialize_with = "some_whole")]
     pub false_api_troubles: Option<u64>,
-    /// After the last fault at a provider, and once the servers and all probers but one are well too, everything there is called
-    /// healthy again by then.
+    /// Deadline for declaring all of a provider healthy after its last fault, counted from when the servers and all but
+    /// one prober are healthy too.
     pub well_again_within: Option<Length>,
-    /// A provider or region that lost weight to a fault has as much again by then, counted from when nothing is wrong anywhere.
+    /// Deadline for a provider or region to regain the weight it lost, counted from when there are no faults anywhere.
     pub carries_again_within: Option<Length>,
-    /// After the end of each `split`, every member has every other one again by then.
+    /// Deadline for membership to converge after each `split`.
     pub converged_within: Option<Length>,
-    /// Bytes a second that any one member sends, IP and UDP headers included, outside of faults, at most.
+    /// Maximum bytes per second sent by any member in steady state, including IP and UDP headers.
     #[serde(deserialize_with = "some_whole")]
     pub steady_bytes: Option<u64>,
-    /// Bytes a second that any one member sends within the 10 s after a loss, on average, at most.
+    /// Maximum mean bytes per second sent by any member in the 10 s after a loss.
     #[serde(deserialize_with = "some_whole")]
     pub loss_bytes: Option<u64>,
 }
@@ -408,7 +406,7 @@ impl Expect {
         counts.into_iter().chain(bytes).all(Option::is_none) && times.into_iter().chain(shares).all(|t| t.is_none())
     }
 
-    /// What a scenario of gossip alone cannot show.
+    /// Whether any expectation needs a server, which a gossip-only scenario lacks.
     fn of_a_server(&self) -> bool {
         let counts = [self.false_verdicts, self.false_region_verdicts, self.moves, self.false_api_troubles];
         let counts = counts.into_iter().chain([self.false_findings, self.downs, self.needless_moves]);
@@ -420,7 +418,7 @@ impl Expect {
     }
 }
 
-/// More servers than anybody has on one etcd.
+/// Maximum servers on one etcd.
 const SERVERS_MAX: usize = 9;
 
 impl Spec {
@@ -438,13 +436,13 @@ impl Spec {
         );
         ensure!(
             several || self.expect.driven_within.is_none(),
-            "spec.expect.drivenWithin: one of several `servers` drives"
+            "spec.expect.drivenWithin: needs several `servers`"
         );
         ensure!(!several || !self.gossip_only, "spec.gossipOnly: no server means no `servers`; take them out");
         Ok(())
     }
 
-    /// Every fault of the file, and where it stands there: those that are always played, then those that are drawn.
+    /// Every fault with its position in the file: the scheduled ones, then the random ones.
     pub(crate) fn faults_by_place(&self) -> impl Iterator<Item = (String, &Fault)> {
         let place = |list: &str, i: usize, f: &Fault| format!("{list}, number {} (`what: {}`)", i + 1, f.what.word());
         let named = self.faults.iter().enumerate().map(move |(i, f)| (place("spec.faults", i, f), f));
@@ -454,19 +452,19 @@ impl Spec {
 }
 
 impl Scenario {
-    /// Reads a file.
+    /// Reads a scenario file.
     ///
     /// # Errors
-    /// When it cannot be read, or is no scenario: with file, line and what is wrong.
+    /// If it is unreadable or invalid. The error names the file, line and problem.
     pub fn read(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         Self::parse(&text, path)
     }
 
-    /// Takes the text of the file at `path`.
+    /// Parses the text of the file at `path`.
     ///
     /// # Errors
-    /// When it is no scenario.
+    /// If it is invalid.
     pub fn parse(text: &str, path: &Path) -> Result<Self> {
         let at = || path.display().to_string();
         let mut read: Self = serde_saphyr::from_str(text).map_err(|e| anyhow::anyhow!("{}: {e}", at()))?;
@@ -532,7 +530,7 @@ impl Fault {
                 ensure!(self.share.0 > 0, "share: write more than `0 %`");
             }
             What::Path => {
-                ensure!(self.from.is_some(), "from: say whose way is lost: a provider, a region or a client group")
+                ensure!(self.from.is_some(), "from: say whose path is broken: a provider, a region or a client group")
             }
             What::Clock => {
                 ensure!(self.step.0 > 0 || self.drift.0 > 0, "step: say how far, or as `drift` how fast it goes wrong");

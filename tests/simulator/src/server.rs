@@ -1,7 +1,5 @@
-//! A server in virtual time: the shipped controller, and what it does on threads of its own where others share its store.
-//!
-//! Owns that work, each piece as the function that ships, and what stands around it. Refuses to decide, and to know when the store
-//! answers.
+//! A simulated server: the real controller, plus the background store work it does when servers share a store. Each
+//! piece of work runs the production function.
 
 use crate::shelf::VERSION;
 use crate::steps::{Answer, Question};
@@ -22,13 +20,13 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Each asks the member of the store first that stands beside it.
+    /// Creates a server that contacts its co-located store member first.
     pub(crate) fn numbered(number: usize) -> Self {
         let shell = Shell { member: number, ..Shell::default() };
         Self { controller: Controller::new(), shell }
     }
 
-    /// Hands one input over and steps.
+    /// Handles one input and steps the controller.
     pub(crate) fn feed(&mut self, input: Input, now: Now) -> Vec<Effect> {
         let mut effects = self.controller.handle(input, now);
         effects.extend(self.controller.step(now));
@@ -36,14 +34,14 @@ impl Server {
     }
 }
 
-/// What a server does on a thread of its own.
+/// Background work against the store.
 #[derive(Debug)]
 pub(crate) enum Work {
-    /// Reads everything at its start.
+    /// Loads all state at startup.
     Load,
-    /// Sees what others wrote; `anew`: even if it drives, for it may have lost its term just now.
+    /// Polls for other servers' writes. With `anew`, does so even as leader, since it may just have lost its term.
     Look { anew: bool },
-    /// Writes what the loop has decided.
+    /// Writes the control loop's decisions.
     Write {
         number: u64,
         end_revision: u64,
@@ -52,18 +50,18 @@ pub(crate) enum Work {
         safety: bool,
         term: Option<u64>,
     },
-    /// Reads the end of the journal after a write without an answer.
+    /// Reads the journal head after a write with an unknown outcome.
     Head { number: u64 },
-    /// Reads which generation stands, for the streams of edges up to this number.
+    /// Reads the committed generation, to confirm freshness for edge streams up to this number.
     Vouch { streams: u64 },
-    /// Takes over.
+    /// Takes over leadership.
     Lead { seen: Claim, me: Identity },
-    /// Gives its sign of life.
+    /// Writes the leader's heartbeat.
     Beat { number: u64, row: Driver },
 }
 
 impl Work {
-    /// Under which term it writes; none: it only reads, or takes one.
+    /// The term it writes under. `None` if it only reads or acquires a term.
     pub(crate) fn term(&self) -> Option<u64> {
         match self {
             Self::Write { term, .. } => *term,
@@ -72,7 +70,7 @@ impl Work {
         }
     }
 
-    /// Does it, as far as the store answers: what the loop is told of it, or why it was for nothing.
+    /// Runs the work as far as the store has answered. Returns inputs for the control loop, or an error.
     pub(crate) fn run(
         &self,
         store: &dyn Store,
@@ -91,7 +89,7 @@ impl Work {
             Self::Head { number } => {
                 Input::Head { number: *number, head: persist::head(store).unwrap_or(Head::Unreadable) }
             }
-            // The loop is told nothing of it.
+            // Produces no input for the control loop.
             Self::Vouch { .. } => return Ok(Vec::new()),
             Self::Lead { seen, me } => Input::Led(persist::take_over(store, *seen, me, read)),
             Self::Beat { number, row } => Input::Beaten { number: *number, answer: persist::beat(store, row) },
@@ -105,73 +103,73 @@ impl Work {
 pub(crate) struct Call {
     pub(crate) work: Work,
     pub(crate) answers: Vec<Answer>,
-    /// Blobs that the process had read when this began.
+    /// Blobs that the process had cached when the call began.
     pub(crate) known: Arc<BTreeSet<BlobHash>>,
-    /// The question that is open, and since when.
+    /// The pending request and its start time.
     pub(crate) open: Option<(Question, Nanos)>,
 }
 
-/// How a server's own way to the store is shut.
+/// How a server's path to the store is blocked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shut {
-    /// Nothing gets there.
+    /// Requests are dropped.
     Both,
-    /// What it asks for is done, and no answer comes.
+    /// Requests are executed, but responses are dropped.
     Back,
 }
 
-/// What stands around the controller of one of several servers, as `xds-server` has it.
+/// The I/O state around one server's controller, mirroring `xds-server`.
 #[derive(Debug, Default)]
 pub(crate) struct Shell {
-    /// It has read what stands: it takes subscribers.
+    /// Whether it has loaded the stored state and so accepts subscribers.
     pub(crate) loaded: bool,
-    /// Reports that came before: they wait in line for the loop.
+    /// Reports that arrived before loading, queued for the control loop.
     pub(crate) early: Vec<ReportIn>,
     pub(crate) heads: Heads,
     pub(crate) calls: BTreeMap<u64, Call>,
-    /// Blobs that this process has read or written: it keeps them.
+    /// Blobs that this process has read or written, and so cached.
     pub(crate) known: Arc<BTreeSet<BlobHash>>,
-    /// Numbers calls over all lives.
+    /// Call counter, continuous across restarts.
     pub(crate) numbers: u64,
-    /// A look is under way.
+    /// Whether a poll is in flight.
     pub(crate) looks: bool,
-    /// Counts them: a regular one that is no longer due is left out.
+    /// Poll counter, used to skip a periodic poll that has been superseded.
     pub(crate) looked: u64,
-    /// There was word of a change while it looked.
+    /// Whether a change notification arrived during the poll.
     pub(crate) told: bool,
-    /// The next look counts everything as news.
+    /// Whether the next poll reloads everything.
     pub(crate) anew: bool,
-    /// The last look got no answer.
+    /// Whether the last poll got no answer.
     pub(crate) away: bool,
-    /// The member of the store that is asked, and whether a connection stands to it.
+    /// The store member in use, and whether a connection to it is open.
     pub(crate) member: usize,
     pub(crate) connected: bool,
-    /// Raised after a write without an answer: what carries a lower one can then no longer happen.
+    /// Raised after a write with an unknown outcome, so that writes with a lower fence can no longer succeed.
     pub(crate) fence: u64,
     pub(crate) shut: Option<Shut>,
-    /// What its subscribers get.
+    /// The plan offered to its subscribers.
     pub(crate) published: Option<Offer>,
-    /// Whether others serve something newer, and what of that its subscribers are to know.
+    /// Whether other servers serve a newer plan, and what its subscribers need to know about that.
     pub(crate) behind: Behind,
     pub(crate) elsewhere: Elsewhere,
-    /// Counts the streams of edges; what is known of those that came with another plan, and whether one waits for more.
+    /// Edge stream counter, the streams whose freshness is confirmed, and whether any is still waiting.
     pub(crate) streams: u64,
     pub(crate) vouched: Vouched,
     pub(crate) doubted: bool,
 }
 
 impl Shell {
-    /// Others serve something newer than this one's subscribers would be told.
+    /// Whether other servers serve a newer plan than this one.
     pub(crate) fn is_behind(&self) -> bool {
         self.elsewhere.tag > self.published.as_ref().map_or(0, |p| p.held.generation)
     }
 
-    /// What others wrote is being read.
+    /// Whether it is reading other servers' writes.
     pub(crate) fn reads(&self) -> bool {
         self.calls.values().any(|call| matches!(call.work, Work::Look { .. }) && !call.answers.is_empty())
     }
 
-    /// The process has ended. What it had sent may still be done; nobody is told.
+    /// Resets the state when the process ends. Requests already sent may still execute.
     pub(crate) fn end(&mut self) {
         let Self { numbers, looked, member, fence, shut, .. } = *self;
         *self = Self { numbers, looked, member, fence, shut, ..Self::default() };

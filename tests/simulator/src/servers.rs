@@ -1,7 +1,7 @@
-//! Several servers on one store: their questions to it, over the network, and what comes of each.
+//! Several servers on one store: their requests over the simulated network.
 //!
-//! Owns the ways and the time-outs, which are those of `crates/store-etcd`, and the regular look of `xds-server`. What is asked, and
-//! what an answer means, is the code that ships. Refuses to let an answer come by a way that is shut.
+//! The timeouts mirror `crates/store-etcd` and the polling mirrors `xds-server`. Production code issues the requests
+//! and interprets the responses.
 
 use crate::check::terms::{Kept, newest_alone_writes};
 use crate::faults::{self, Machine};
@@ -18,59 +18,59 @@ use tidegate_controller::{Controller, Effect, Identity, Input, StoreState, persi
 use tidegate_domain::RegionIx;
 use tidegate_store::{Changed, Reason, Store, StoreError};
 
-/// A read without an answer for so long is asked of another member, as is whatever finds no connection.
+/// Timeout after which a read, or any request without a connection, is retried on another member.
 const READ: Nanos = 750 * MILLI;
-/// A write without an answer for so long is in doubt.
+/// Timeout after which a write's outcome is unknown.
 const WRITE: Nanos = 2 * SECOND;
-/// After so long no other member is asked.
+/// Total time after which no further member is tried.
 const CALL: Nanos = 4 * SECOND;
-/// A member that nobody listens at is left after so long.
+/// Time to give up on a member that refuses connections.
 const REFUSED: Nanos = 20 * MILLI;
-/// A member keeps a request for so long while there is no leader.
+/// How long a member holds a request while there is no leader.
 const HELD: Nanos = 7 * SECOND;
-/// And tries again so often.
+/// Retry interval for a held request.
 const POLL: Nanos = 50 * MILLI;
-/// Until a write lies on a disk.
+/// Time for a write to reach the disk.
 const DISK: Nanos = 2 * MILLI;
-/// Without a word of the store it is looked at so often.
+/// Poll interval when no watch event arrives.
 const LOOK: Nanos = 500 * MILLI;
-/// Between two tries to open a store that is away.
+/// Retry interval for opening an unavailable store.
 const AGAIN: Nanos = SECOND;
 
-/// With what in hand a process is to stand still.
+/// The kind of store call at which a process is to be paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stops {
-    /// Any write to the store: a beat, a wish to take over.
+    /// Any write, including a heartbeat or takeover.
     Asking,
-    /// What its loop has decided.
+    /// A write of the control loop's decisions.
     Writing,
 }
 
-/// What comes to the shell of one of several servers.
+/// An event for one server's I/O task.
 #[derive(Debug)]
 pub(crate) enum Said {
-    /// The store answers the question that a call has open after so many answers.
+    /// The store answered request number `step` of a call.
     Answered { call: u64, step: usize, answer: Answer },
-    /// The member of this number has not for too long. `doubt`: it may have done what was asked.
+    /// This member timed out. With `doubt`, it may have executed the request.
     Missed { call: u64, step: usize, member: usize, doubt: bool },
-    /// This question goes out only now, or once more: the process stood still with it in hand, or the store had seen a raised fence.
+    /// Send this request now: the process was paused before sending it, or the store rejected its fence.
     Unsent { call: u64, step: usize },
     /// Time to try again to open the store.
     Load,
-    /// Time for a regular look, if there was none since the one of this number.
+    /// Time for a periodic poll, unless there has been one since this number.
     Look(u64),
-    /// A watch says that something has changed.
+    /// A watch reported a change.
     Told,
-    /// A subscriber that came with a plan may be waiting.
+    /// A subscriber that arrived with a plan may be waiting for confirmation.
     Doubted,
-    /// A subscriber took what was published, came, or went.
+    /// A subscriber acknowledged a plan, connected or left.
     Acked,
 }
 
-/// Between two questions for edges that wait.
+/// Interval between freshness checks for waiting edges.
 const VOUCH: Nanos = 50 * MILLI;
 
-/// A question on its way, and in the hands of a member.
+/// A request in flight or held by a member.
 #[derive(Debug)]
 pub(crate) struct Request {
     server: usize,
@@ -82,7 +82,7 @@ pub(crate) struct Request {
     fence: u64,
     term: Option<u64>,
     question: Question,
-    /// The member stood still when it came.
+    /// Whether it arrived while the member was frozen.
     lay: bool,
 }
 
@@ -92,12 +92,12 @@ impl World {
         self.quorum.is_some()
     }
 
-    /// Where a member of the store stands, counted round and round.
+    /// The region of a store member, with `number` wrapping around.
     fn member_at(&self, number: usize) -> Option<RegionIx> {
         self.quorum.as_ref().map(|q| q.places[number % q.places.len()])
     }
 
-    /// One of several servers starts: it waits until it has read what stands.
+    /// Starts one of several servers, which first loads the stored state.
     pub(crate) fn begin_among(&mut self, server: usize) -> Result<()> {
         let name = format!("server-{}", server + 1);
         let api = format!("http://{name}:8400");
@@ -108,7 +108,7 @@ impl World {
         self.work(server, Work::Load)
     }
 
-    /// What the loop of one of several wants of the store.
+    /// Turns a controller's effect into store work.
     pub(crate) fn effect_among(&mut self, server: usize, effect: Effect) -> Result<()> {
         let work = match effect {
             Effect::Persist { number, end_revision, puts, blobs, safety, term } => {
@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    /// Asks the store for all edges that wait, one question at a time.
+    /// Starts a freshness check for all waiting edges, unless one is in flight.
     fn settle_doubts(&mut self, server: usize) -> Result<()> {
         let shell = &mut self.servers[server].shell;
         let asks = shell.calls.values().any(|call| matches!(call.work, Work::Vouch { .. }));
@@ -194,7 +194,7 @@ impl World {
         self.look_at_store(server)
     }
 
-    /// Looks at what others wrote; where it does already, once more afterwards.
+    /// Polls for other servers' writes. If a poll is in flight, schedules another after it.
     fn look_at_store(&mut self, server: usize) -> Result<()> {
         let shell = &mut self.servers[server].shell;
         if std::mem::replace(&mut shell.looks, true) {
@@ -209,7 +209,7 @@ impl World {
         self.work(server, Work::Look { anew })
     }
 
-    /// A look has ended.
+    /// Handles the result of a poll.
     fn seen(&mut self, server: usize, news: Result<Vec<Input>, String>) -> Result<()> {
         let shell = &mut self.servers[server].shell;
         let away = std::mem::replace(&mut shell.away, news.is_err());
@@ -235,7 +235,7 @@ impl World {
         Ok(())
     }
 
-    /// Something comes to the shell of a server.
+    /// Handles an event for a server's I/O task.
     pub(crate) fn said(&mut self, server: usize, said: Said) -> Result<()> {
         match said {
             Said::Answered { call, step, answer } => {
@@ -265,7 +265,7 @@ impl World {
         }
     }
 
-    /// Whether this question is still open.
+    /// Whether this request is still pending.
     fn waits(&self, server: usize, call: u64, step: usize) -> bool {
         self.servers[server].shell.calls.get(&call).is_some_and(|c| c.answers.len() == step)
     }
@@ -278,10 +278,10 @@ impl World {
         self.go_on(server, number)
     }
 
-    /// A member gave no answer: the next one is asked, unless the question may have been a write that was done.
+    /// Handles a timeout by trying the next member, unless the request was a write that may have executed.
     fn missed(&mut self, server: usize, number: u64, member: usize, doubt: bool) -> Result<()> {
         let shell = &mut self.servers[server].shell;
-        // Of several calls that waited for one member the first turns to the next, and the others go along.
+        // Only the first of several calls that waited for this member switches to the next.
         if shell.member == member {
             (shell.member, shell.connected) = (member + 1, false);
         }
@@ -295,7 +295,7 @@ impl World {
         self.answered(server, number, Answer::Fault(fault))
     }
 
-    /// Sends the open question of a call to the member that is asked now.
+    /// Sends a call's pending request to the current member.
     fn ask(&mut self, server: usize, number: u64) -> Result<()> {
         let (process, now) = (self.server_at() + server, self.now);
         self.caught(process, number);
@@ -311,7 +311,7 @@ impl World {
         let (fence, term) = (shell.fence, call.work.term());
         let Some(place) = self.member_at(member) else { return Ok(()) };
         let writes = matches!(question, Question::Write(_));
-        // Who has no connection needs both ways to make one.
+        // Opening a connection needs both directions.
         let reached = shut != Some(Shut::Both) && (connected || !self.network.is_lost(process, place));
         let way = if reached { self.network.there(process, place, now) } else { None };
         let missed = |doubt| Next::Said(Said::Missed { call: number, step, member, doubt });
@@ -332,7 +332,7 @@ impl World {
         Ok(())
     }
 
-    /// A question has come to a member. It is answered as soon as there is a leader to whom that has a way.
+    /// Handles a request at a member. It is answered once the member can reach a store leader.
     pub(crate) fn at_store(&mut self, mut request: Box<Request>) {
         let (now, again) = (self.now, self.now + POLL);
         let Some(place) = self.member_at(request.member) else { return };
@@ -342,7 +342,7 @@ impl World {
                 request.lay = true;
                 return self.push(again, Due::Store(request));
             }
-            // Of what lay in the sockets of a member that stood still, a quarter is done when it goes on (decision 0081).
+            // A quarter of the requests queued at a frozen member execute when it resumes.
             Machine::Runs if std::mem::take(&mut request.lay) && self.rng.random_range(0..4) > 0 => return,
             Machine::Runs => {}
         }
@@ -362,7 +362,7 @@ impl World {
         self.push(now + after + back, Due::To { process, life: request.life, next: Next::Said(said) });
     }
 
-    /// How long the member at `place` needs until most members have agreed; none: it has no way to a leader.
+    /// Time for the member at `place` to get a majority's agreement. `None` if it cannot reach a leader.
     fn commits(&mut self, place: RegionIx) -> Option<Nanos> {
         let stalls = self.faults.iter().any(|f| f.active && f.fault.what == What::StoreStall);
         let quorum = self.quorum.as_mut().filter(|_| !stalls)?;
@@ -376,7 +376,7 @@ impl World {
         Some(network.round_trip(place, leader) + round_trips[round_trips.len() / 2] + DISK)
     }
 
-    /// Does what is asked; none: it is a write that carries a fence which has been raised since.
+    /// Executes a request. Returns `None` for a write whose fence has since been raised.
     fn carry_out(&mut self, request: &Request) -> Option<Answer> {
         let fence = &mut self.shelf.fences[request.server];
         let late = request.fence < *fence;
@@ -401,7 +401,7 @@ impl World {
         Some(answer.unwrap_or_else(Answer::Fault))
     }
 
-    /// I2 at the store; and whoever watches is told.
+    /// Checks I2 on a write and notifies watchers.
     fn judge_write(&mut self, request: &Request, wrote: Wrote, kept: bool) {
         let (now, terms) = (self.now, &mut self.watch.terms);
         terms.late += u64::from(wrote.term.is_none() && request.term.is_some_and(|t| t < terms.newest));
@@ -422,7 +422,7 @@ impl World {
         }
     }
 
-    /// What a server watches has changed.
+    /// Sends a watch event to a server.
     fn tell_watch(&mut self, server: usize) {
         let (process, shell) = (self.server_at() + server, &self.servers[server].shell);
         let watches = shell.loaded && shell.shut.is_none();
@@ -434,7 +434,7 @@ impl World {
         }
     }
 
-    /// Whether a server runs, has read what stands, and has a way to the store and back.
+    /// Whether a server is running, loaded and connected to the store.
     pub(crate) fn can_drive(&mut self, server: usize) -> bool {
         let process = self.server_at() + server;
         let (of, shell) = (&self.processes[process], &self.servers[server].shell);
@@ -448,8 +448,7 @@ impl World {
         })
     }
 
-    /// A process that is to stand still with something in hand does so when it has it: as if the machine stopped between the
-    /// decision and the deed.
+    /// Applies a pending pause between deciding on a write and sending it.
     fn caught(&mut self, process: usize, number: u64) {
         let shell = &self.servers[process - self.server_at()].shell;
         let Some(call) = shell.calls.get(&number).filter(|c| matches!(c.open, Some((Question::Write(_), _)))) else {
@@ -463,12 +462,12 @@ impl World {
         };
         if here {
             (of.stops, of.paused) = (None, of.paused + 1);
-            self.trace.note(self.now, || format!("process {process} stands still with a write in hand"));
+            self.trace.note(self.now, || format!("process {process} pauses just before sending a write"));
             self.notice();
         }
     }
 
-    /// Machines and ways have changed: the members of the store may need another leader.
+    /// Re-evaluates the store's leader after hosts or paths change.
     pub(crate) fn turn_members(&mut self) {
         let Some(quorum) = &mut self.quorum else { return };
         let (faults, fleet, network) = (&self.faults, &self.fleet, &self.network);

@@ -1,7 +1,5 @@
-//! The store in virtual time: what it holds, what hinders it, and what the checkers read of it.
-//!
-//! Owns the rows and blobs, in memory. What is written and read at a start is the controller's own code. Refuses to decide, and to
-//! say when anything is answered: that is the world's.
+//! The simulated store: rows and blobs in memory, injected faults, and read access for the checkers. Reads and writes
+//! go through the controller's own persistence code; timing is up to the world.
 
 use crate::check;
 use anyhow::{Context, Result};
@@ -12,7 +10,7 @@ use tidegate_domain::{CycleInput, Mono};
 use tidegate_store::record::{BlobHash, CommittedPlan, Decision, Entry, Link, decode_entry, read_input};
 use tidegate_store::{Memory, Op, Store, StoreError, Txn, Urgency};
 
-/// What hinders the store.
+/// The store's injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Trouble {
     #[default]
@@ -21,24 +19,24 @@ pub(crate) enum Trouble {
     Full,
 }
 
-/// What the program says of itself.
+/// The version that the simulated server reports.
 pub(crate) const VERSION: &str = "simulated";
 
 pub(crate) struct Shelf {
     pub(crate) store: Memory,
     pub(crate) trouble: Trouble,
-    /// Where several servers write: every plan that was ever kept, by generation.
+    /// With several servers, every plan ever stored, by generation.
     pub(crate) plans: BTreeMap<u64, Arc<CommittedPlan>>,
-    /// By server: what its writes must carry at least, after one of them got no answer.
+    /// Per server, the minimum fence its writes must carry after one went unanswered.
     pub(crate) fences: Vec<u64>,
-    /// For tests of the checks: whatever a write compares, it is kept.
+    /// For testing the checkers: accept every write regardless of its comparisons.
     pub(crate) careless: bool,
 }
 
-/// What a transaction writes that others watch for.
+/// The watched keys that a transaction writes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Wrote {
-    /// The term that it takes.
+    /// The term that it acquires.
     pub(crate) term: Option<u64>,
     pub(crate) driver: bool,
     pub(crate) plan: bool,
@@ -64,14 +62,14 @@ impl Wrote {
 }
 
 impl Shelf {
-    /// For so many servers.
+    /// Creates a store for this many servers.
     pub(crate) fn new(servers: usize) -> Self {
         let clock: tidegate_store::Clock = Arc::new(|| Mono(0));
         let (store, trouble) = (Memory::new(clock, 64), Trouble::None);
         Self { store, trouble, plans: BTreeMap::new(), fences: vec![0; servers], careless: false }
     }
 
-    /// The answer to a write of the only server.
+    /// Performs a write for a single server.
     pub(crate) fn write(
         &self,
         end_revision: u64,
@@ -94,10 +92,10 @@ impl Shelf {
         Ok(persist::load(&self.store, candidate.clone(), VERSION)?)
     }
 
-    /// A transaction of one of several servers. A plan in it is remembered.
+    /// Runs a transaction for one of several servers, and records any plan in it.
     ///
     /// # Errors
-    /// When the store is full and this is no safety move: the last part of an etcd's quota is for those.
+    /// If the store is full and this is not a safety move, for which the end of etcd's quota is reserved.
     pub(crate) fn transact(&mut self, mut txn: Txn) -> Result<tidegate_store::TxnOutcome, StoreError> {
         if self.trouble == Trouble::Full && txn.urgency == Urgency::Ordinary {
             return Err(StoreError::Full { works: "reads and safety moves" });
@@ -129,20 +127,20 @@ impl Shelf {
         rows.iter().map(|(_, row)| decode_entry(&row.value).context("an entry of the journal")).collect()
     }
 
-    /// The decision of this id, and what it was made of; none where it is not kept.
+    /// The decision with this ID and its input, if stored.
     ///
     /// # Errors
-    /// When what is kept cannot be read.
+    /// If the stored data cannot be read.
     pub(crate) fn decided(&self, id: u64) -> Result<Option<(Decision, CycleInput)>> {
         let Some(decision) = history::decision(&self.store, id)? else { return Ok(None) };
         let input = read_input(decision.input, |hash| self.blob(hash))?;
         Ok(Some((decision, input)))
     }
 
-    /// I12, with the shipped kernel. How many decisions replayed.
+    /// Checks I12 with the real planner. Returns the number of decisions replayed.
     ///
     /// # Errors
-    /// With what does not hold.
+    /// Returns the violation.
     pub(crate) fn replays(&self) -> Result<u64> {
         let (entries, end) = (self.entries()?, self.end()?);
         check::replays(&entries, end, |hash| self.blob(hash), tidegate_planner::cycle).map_err(anyhow::Error::msg)

@@ -1,9 +1,9 @@
-//! A function that blocks on the store, in virtual time: it is run from its beginning again whenever the store has answered once
-//! more. What was answered before is answered again at once, and the first new question ends the run.
+//! Runs a function that blocks on the store in virtual time, by rerunning it from the start after each response.
+//! Earlier responses are replayed, and the first new request ends the run.
 //!
-//! Owns what was asked. So the functions that ship read and write here as they are, and between any two of their questions time
-//! passes: others write, and the process dies or stands still. Refuses to know what they are for. Blobs are named by their content
-//! and never change: only the time is a question, and none for those that this process has read before.
+//! Production functions thus run unchanged while time passes between their requests: others write, and the process may
+//! die or pause. Blobs are content-addressed and immutable, so only their latency is simulated, and cached blobs have
+//! none.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -13,18 +13,18 @@ use tidegate_store::{
     Urgency, Watch,
 };
 
-/// What the store is asked.
+/// A request to the store.
 #[derive(Debug, Clone)]
 pub(crate) enum Question {
     Get(String),
     Several(Vec<String>),
     Range(String),
     Write(Txn),
-    /// All of these at once, to be read or kept.
+    /// Read or write all of these blobs at once.
     Blobs(Vec<BlobHash>),
 }
 
-/// What it says.
+/// The store's response.
 #[derive(Debug, Clone)]
 pub(crate) enum Answer {
     Row(Option<Row>),
@@ -35,24 +35,24 @@ pub(crate) enum Answer {
     Fault(StoreError),
 }
 
-/// The store as one run of a function has it.
+/// The store as seen by one run of a function.
 #[derive(Debug)]
 pub(crate) struct Steps<'a> {
     blobs: &'a Memory,
-    /// What this process had read when the function began.
+    /// Blobs that the process had cached when the function began.
     known: &'a BTreeSet<BlobHash>,
     answers: &'a [Answer],
-    /// So many answers were used; and what was asked when there were no more.
+    /// The number of responses used, and the first request without one.
     asked: Mutex<(usize, Option<Question>)>,
 }
 
 impl<'a> Steps<'a> {
-    /// With the answers to the questions that the function has asked so far, in their order.
+    /// `answers` are the responses to the function's requests so far, in order.
     pub(crate) fn new(blobs: &'a Memory, known: &'a BTreeSet<BlobHash>, answers: &'a [Answer]) -> Self {
         Self { blobs, known, answers, asked: Mutex::default() }
     }
 
-    /// What the function waits for; none: it has ended, and what it returned counts.
+    /// The request the function is waiting on. `None` if it finished and its result is valid.
     pub(crate) fn open(self) -> Option<Question> {
         self.asked.into_inner().unwrap_or_else(PoisonError::into_inner).1
     }
@@ -72,7 +72,8 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// A function whose questions depend on more than the answers cannot be run again.
+/// Fails an unsupported or mismatched request. A function can only be rerun if its requests depend on nothing but
+/// earlier responses.
 fn no_answer<T>(to: &str) -> Result<T, StoreError> {
     Err(StoreError::Invalid { what: format!("{to} in virtual time") })
 }

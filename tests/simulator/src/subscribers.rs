@@ -1,8 +1,8 @@
-//! Edges where there are several servers: each is subscribed to one of them, and finds another when that one is gone, silent, or
-//! cannot vouch for its plan. As an Envoy does, each takes whatever it is sent.
+//! Edge subscriptions with several servers. An edge switches server when its own is gone, silent or cannot confirm that
+//! its plan is fresh. Like Envoy, it accepts whatever it is sent.
 //!
-//! Owns the connections. They behave as the client in `crates/xds` does, with its numbers; what is sent over
-//! them is the committed plan, not yet translated. Edges stand outside of all clouds, as the clients do.
+//! Behaviour and timing mirror the client in `crates/xds`, but edges receive the committed plan untranslated. Edges are
+//! located outside all providers.
 
 use crate::check::terms::{Held, goes_on};
 use crate::edges::{self, EACH, WAY};
@@ -20,15 +20,15 @@ use tidegate_controller::{Input, LoadIn};
 use tidegate_domain::{Fleet, GroupIx, Plan};
 use tidegate_xds::server::{Limits, Vouched};
 
-/// An attempt to connect that nobody answers.
+/// Connect timeout.
 const CONNECT: Nanos = SECOND;
-/// A server that answers nothing is left after so long: a PING every two seconds, and two for its answer.
+/// Time to give up on a silent server: a PING every two seconds, plus two for the reply.
 const SILENT: Range<Nanos> = 2 * SECOND..4 * SECOND;
-/// Where another server has news that does not come here, subscribers leave within so long.
+/// Time within which subscribers leave a server that has fallen behind.
 const LEAVING: Nanos = SECOND / 2;
-/// Servers ask each other ten times a second for what their edges said.
+/// Servers exchange their edges' load reports ten times a second.
 const PASSED_ON: Nanos = 100 * MILLI;
-/// Between two rounds over all servers, at first; it doubles, with as much again by chance.
+/// Initial backoff between rounds over all servers. It doubles, plus up to this much jitter.
 const PAUSE: Nanos = 100 * MILLI;
 const PAUSE_MAX: Nanos = 2 * SECOND;
 
@@ -39,7 +39,7 @@ pub(crate) struct Offer {
     pub(crate) plan: Arc<Plan>,
 }
 
-/// What comes to an edge, in the attempt of this number.
+/// An event for an edge, valid for one connection attempt.
 #[derive(Debug)]
 pub(crate) struct Heard {
     edge: usize,
@@ -51,15 +51,15 @@ pub(crate) struct Heard {
 enum News {
     /// Time to try the next server.
     Try,
-    /// Nobody is there, or nobody answers.
+    /// The connection was refused or timed out.
     Failed,
-    /// The connection stands.
+    /// The connection is open.
     Opened,
-    /// It was closed.
+    /// The connection was closed.
     Closed,
-    /// The server has said nothing for too long, since the silence of this number.
+    /// The server's silence with this number has timed out.
     Silent(u64),
-    /// It has waited for as long as it may to be vouched for.
+    /// The wait for a freshness confirmation has timed out.
     Unvouched,
     Offered(Offer),
 }
@@ -67,22 +67,22 @@ enum News {
 #[derive(Debug)]
 pub(crate) struct Subscriber {
     pub(crate) group: GroupIx,
-    /// All servers, in an order of its own, and which of them it tries or has.
+    /// All servers in this edge's own order, and the index of the current one.
     order: Vec<usize>,
     at: usize,
     attempt: u64,
-    /// The life of the process to which its connection stands.
+    /// The incarnation of the server process it is connected to.
     life: Option<u64>,
-    /// Whether anything came over it.
+    /// Whether it received anything on this connection.
     served: bool,
-    /// The number of its stream at the server, while it waits to be vouched for.
+    /// Its stream number at the server, while waiting for a freshness confirmation.
     doubted: Option<u64>,
-    /// It came with another plan than that server's, and does not wait for ever.
+    /// Whether its plan differs from the server's, which bounds the wait.
     differs: bool,
-    /// Silences of its server are counted; whether one lasts.
+    /// Count of server silences, and whether one is ongoing.
     silences: u64,
     silent: bool,
-    /// Attempts that failed in a row, and rounds of them.
+    /// Consecutive failed attempts, and full rounds of them.
     failed: usize,
     rounds: u32,
     pub(crate) uses: Option<Offer>,
@@ -94,7 +94,7 @@ impl Subscriber {
     }
 }
 
-/// The edges of all groups; none where there is one server, to whom they speak without a connection.
+/// Creates the edges of all groups. Empty with a single server, which needs no connection model.
 pub(crate) fn all(fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Vec<Subscriber> {
     let one = |edge: usize| {
         let mut order: Vec<usize> = (0..servers).collect();
@@ -119,18 +119,18 @@ pub(crate) fn all(fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Vec<Subscr
 }
 
 impl World {
-    /// Edges look for their first server.
+    /// Connects every edge to its first server.
     pub(crate) fn subscribe(&mut self) {
         (0..self.subscribers.len()).for_each(|edge| self.connect(edge));
     }
 
-    /// Something will come to an edge, if it has not turned elsewhere by then.
+    /// Schedules an event for an edge's current attempt.
     fn reach(&mut self, after: Nanos, edge: usize, what: News) {
         let attempt = self.subscribers[edge].attempt;
         self.push(self.now + after, Due::Edge(Heard { edge, attempt, what }));
     }
 
-    /// Whether the machine of a server can be reached by the edges of a group.
+    /// Whether a group's edges can reach a server's host.
     fn is_near(&self, group: GroupIx, server: usize) -> bool {
         let process = self.server_at() + server;
         let place = self.places[server];
@@ -153,7 +153,7 @@ impl World {
         let (group, server) = (of.group, of.server());
         let comes = of.uses.is_some();
         let shell = &self.servers[server].shell;
-        // Who has something is sent where something newer is served.
+        // A server that is behind turns away edges that already have a plan.
         let takes = !(comes && shell.elsewhere.lasts && shell.is_behind());
         let listens = self.processes[self.server_at() + server].node.is_some() && shell.loaded && takes;
         match (self.is_near(group, server), listens, self.is_heard(group, server)) {
@@ -163,7 +163,7 @@ impl World {
         }
     }
 
-    /// Something comes to an edge.
+    /// Handles an event for an edge.
     pub(crate) fn heard(&mut self, heard: Heard) {
         let Heard { edge, attempt, what } = heard;
         let of = &mut self.subscribers[edge];
@@ -189,7 +189,7 @@ impl World {
         }
     }
 
-    /// An edge that comes with a plan waits until its server's is known to be no older.
+    /// Makes an edge that arrives with a plan wait until its server's plan is confirmed to be no older.
     fn doubt(&mut self, edge: usize) {
         let of = &mut self.subscribers[edge];
         let server = of.server();
@@ -205,7 +205,7 @@ impl World {
         }
     }
 
-    /// A server has heard which generation `stands` in the store; without that it asks again.
+    /// Records the committed generation that a server read from the store. On failure the server retries.
     pub(crate) fn vouch(&mut self, server: usize, streams: u64, stands: Option<u64>) {
         let Some(tag) = stands else {
             self.servers[server].shell.doubted = true;
@@ -220,8 +220,7 @@ impl World {
         }
     }
 
-    /// The server of an edge tells it what it has published last. One that knows of something newer tells it to those alone who have
-    /// nothing.
+    /// Sends an edge its server's latest plan. A server that is behind only sends it to edges that have none.
     fn offer(&mut self, edge: usize) {
         let of = &mut self.subscribers[edge];
         let shell = &self.servers[of.server()].shell;
@@ -235,7 +234,7 @@ impl World {
         }
     }
 
-    /// Whether a server is answered by another one.
+    /// Whether a server gets responses from another.
     fn hears(&self, server: usize, other: usize) -> bool {
         let (from, to) = (self.server_at() + server, self.server_at() + other);
         let (of, hindered) = (&self.processes[to], self.network.hindered[to]);
@@ -243,7 +242,7 @@ impl World {
         server != other && answers && !self.network.is_lost(from, self.places[other])
     }
 
-    /// What an edge says of its load comes to its server, and from there to all that hear this one.
+    /// Delivers an edge's load report to its server, and from there to the servers that can reach it.
     pub(crate) fn tell_load(&mut self, server: usize, load: LoadIn) {
         let first = self.server_at();
         for other in 0..self.servers.len() {
@@ -256,7 +255,7 @@ impl World {
         self.send(WAY, first + server, Next::Fed(Box::new(Input::Load(load))));
     }
 
-    /// Servers ask each other what they serve, and tell their subscribers accordingly.
+    /// Servers compare the generations they serve and update their subscribers accordingly.
     pub(crate) fn compare(&mut self) {
         for server in 0..self.servers.len() {
             let of = &self.processes[self.server_at() + server];
@@ -283,7 +282,7 @@ impl World {
         }
     }
 
-    /// A server has published: whoever is subscribed there hears it.
+    /// Sends a newly published plan to the server's subscribers.
     pub(crate) fn offer_all(&mut self, server: usize, offer: Offer) {
         self.servers[server].shell.published = Some(offer);
         for edge in 0..self.subscribers.len() {
@@ -295,7 +294,7 @@ impl World {
                 self.offer(edge);
             }
         }
-        // Also where nobody is subscribed.
+        // Notify the server even if it has no subscribers.
         self.tell(server);
     }
 
@@ -314,13 +313,13 @@ impl World {
         self.watch.mark_moved(&fleet, now);
     }
 
-    /// A server hears that something has changed among its subscribers.
+    /// Notifies a server that its subscribers changed.
     fn tell(&mut self, server: usize) {
         let process = self.server_at() + server;
         self.send(WAY, process, Next::Said(Said::Acked));
     }
 
-    /// How far what a server has published has come among those that are subscribed there.
+    /// The acknowledgement progress of a server's plan among its subscribers.
     pub(crate) fn progress(&self, server: usize) -> Option<Input> {
         let generation = self.servers[server].shell.published.as_ref()?.held.generation;
         let life = self.life(self.server_at() + server);
@@ -331,12 +330,12 @@ impl World {
         Some(Input::Progress { generation, acked: u32::try_from(acked.len()).unwrap_or(u32::MAX), outstanding })
     }
 
-    /// An edge turns to the next server. One that has served it is no failure, but not all of its edges come at once.
+    /// Moves an edge to the next server. Leaving a server that served it is not a failure, but is jittered.
     fn leave(&mut self, edge: usize) {
         let of = &mut self.subscribers[edge];
         let (server, stood) = (of.server(), of.life.take().is_some());
         let stream = of.attempt;
-        // Whatever is still on its way to it was of this connection.
+        // Invalidate events still in flight for this connection.
         (of.attempt, of.silent) = (stream + 1, false);
         let drawn = self.rng.random_range(0..PAUSE);
         let pause = (PAUSE << of.rounds.min(5)).min(PAUSE_MAX) + drawn;
@@ -358,7 +357,7 @@ impl World {
         }
     }
 
-    /// Processes or ways have changed: connections end, fall silent, or go on.
+    /// Updates connections after processes or paths change: they end, fall silent or resume.
     pub(crate) fn notice(&mut self) {
         for edge in 0..self.subscribers.len() {
             let of = &self.subscribers[edge];
@@ -390,7 +389,7 @@ impl World {
         }
     }
 
-    /// To which server an edge reports its load, and in which stream; none: to nobody.
+    /// The server and stream to which an edge reports its load, if any.
     pub(crate) fn reports_to(&self, edge: usize) -> Option<(usize, u64)> {
         let of = self.subscribers.get(edge)?;
         of.life.filter(|_| !of.silent).map(|_| (of.server(), of.attempt))

@@ -1,5 +1,4 @@
-//! The simulator itself: same seed, same bytes; files that do not fit are refused with their mend; the shipped scenarios
-//! hold, and watchers trip on what they watch for.
+//! Tests of the simulator itself: determinism, errors for invalid files, and that each checker trips when it should.
 
 use crate::run::{self, Outcome, Together};
 use crate::scenario::Scenario;
@@ -73,23 +72,23 @@ fn a_verdict_on_what_is_well_counts_as_false() {
         agreeing_providers: 3,
         votes: Vec::new(),
     };
-    // In the middle of the fault: AWS is down, Azure is well.
+    // In the middle of the fault, AWS is down and Azure is healthy.
     world.run_until(50 * SECOND).unwrap();
     assert_eq!(world.watch.false_verdicts, 0);
     world.watch.verdict(&fleet, 0, &down("aws"), (Mono(u64::MAX), 50 * SECOND));
     assert_eq!(world.watch.false_verdicts, 0);
     assert!(
         world.watch.faults.iter().all(|f| f.contains("I15: aws")),
-        "no report bears it out: {:?}",
+        "no report supports it: {:?}",
         world.watch.faults
     );
     world.watch.verdict(&fleet, 0, &down("azure"), (Mono(u64::MAX), 50 * SECOND));
     assert_eq!((world.watch.false_verdicts, world.watch.false_region_verdicts), (1, 1));
     let unmet = world.watch.unmet(&fleet, 0);
-    assert!(unmet.iter().any(|u| u.contains("1 Down verdicts on what was not down")), "{unmet:?}");
+    assert!(unmet.iter().any(|u| u.contains("1 false Down verdicts")), "{unmet:?}");
 }
 
-/// One key governs what is false, gray places included; `grayDowns` lets endpoints of these through, and no region.
+/// `falseVerdicts` covers gray subjects too. `grayDowns` exempts gray endpoints, but not regions.
 #[test]
 fn a_verdict_on_what_is_only_gray_counts_as_false() {
     let errs = ("what: down, of: aws, how: refuse", "what: errs, of: aws, share: 30 %");
@@ -114,12 +113,12 @@ fn a_verdict_on_what_is_only_gray_counts_as_false() {
         }
         said
     };
-    let is_false = |count: u64| format!("{count} Down verdicts on what was not down, expected at most 0");
+    let is_false = |count: u64| format!("{count} false Down verdicts, expected at most 0");
     let strict = told(&[]);
     assert!(strict[0].contains(&is_false(1)) && strict[1].contains(&is_false(2)), "{strict:?}");
     let lenient = told(&[("falseVerdicts: 0", "falseVerdicts: 0, grayDowns: 1")]);
-    assert!(!lenient[0].contains("not down") && lenient[1].contains(&is_false(1)), "{lenient:?}");
-    // So slow that half of the probes wait in vain is down.
+    assert!(!lenient[0].contains("false Down") && lenient[1].contains(&is_false(1)), "{lenient:?}");
+    // A target so slow that half of the probes time out counts as down.
     assert!(!crate::faults::is_hanging(60) && crate::faults::is_hanging(200));
 }
 
@@ -138,7 +137,7 @@ fn what_is_lost_one_way_arrives_the_other() {
         assert_eq!(
             network.exchange(gcp, fleet.vantages[aws].region, 0).is_some(),
             asked,
-            "{what}: a question needs both"
+            "{what}: a request needs both directions"
         );
         (!network.datagram(aws, gcp, 0).is_empty(), !network.datagram(gcp, aws, 0).is_empty(), asked)
     };
@@ -165,8 +164,7 @@ fn a_clock_that_drifts_wakes_its_process_at_other_times() {
     assert_eq!(timers("what: clock, of: aws-1, drift: 1000 ppm, back: true"), 39_961);
 }
 
-/// A verdict is told a write after it was made; what it was made of may have grown stale since, and more may have been fresh
-/// before.
+/// A verdict is reported one write after it was made, so the set of fresh reports may have changed since.
 #[test]
 fn a_verdict_is_held_against_what_was_fresh_when_it_was_made() {
     let scenario = short(&[]).unwrap();
@@ -176,8 +174,8 @@ fn a_verdict_is_held_against_what_was_fresh_when_it_was_made() {
     let told_at = |ms: u64| {
         let mut world = World::new(&scenario, candidate.clone(), 1, false).unwrap();
         let fresh = fleet.rules.report_fresh.0;
-        // Seven may speak of it. Three see it fail; two who see it well are stale from 4.000 s on, one from 4.010 s on, and
-        // between these moments four are fresh: three of four, and half of seven.
+        // Seven vantages may vote. Three see it fail. Two that see it healthy expire at 4.000 s and one at 4.010 s. In
+        // between four are fresh: three of four agree, and four is half of seven.
         let all = [("aws-1", 4_000, true), ("aws-2", 4_000, true), ("gcp-1", 4_010, true)];
         let fail = ["gcp-2", "outside-1", "outside-2"].map(|name| (name, 5_000, false));
         for (sequence, (name, stale, well)) in all.into_iter().chain(fail).enumerate() {
@@ -205,9 +203,9 @@ fn a_verdict_is_held_against_what_was_fresh_when_it_was_made() {
         world.watch.verdict(&fleet, 0, &verdict, (Mono(ms * MILLI), ms * MILLI));
         world.watch.faults
     };
-    assert!(told_at(3_999)[0].contains("I15: azure/eastus"), "six are fresh, and three of them see it well");
+    assert!(told_at(3_999)[0].contains("I15: azure/eastus"), "six are fresh, and three of them see it healthy");
     assert_eq!((told_at(4_005), told_at(4_018)), (vec![], vec![]));
-    assert!(told_at(4_200)[0].contains("I15: azure/eastus"), "it was fit to be said, long ago");
+    assert!(told_at(4_200)[0].contains("I15: azure/eastus"), "the quorum existed only long ago");
 }
 
 #[test]
@@ -220,22 +218,22 @@ fn a_file_that_does_not_fit_says_where_and_how() {
         },
     };
     for (changes, words) in [
-        ([("lasts: 90s", "lasts: 90")], "is no length of time: write"),
-        ([("loss: 1 %", "loss: 1")], "is no share: write"),
+        ([("lasts: 90s", "lasts: 90")], "is not a duration: write"),
+        ([("loss: 1 %", "loss: 1")], "is not a share: write"),
         ([("delay: 1ms..2ms", "delay: 2ms..1ms")], "the shorter first"),
         ([("about:", "abuot:")], "abuot"),
         ([("kind: Scenario", "kind: Service")], "kind: write `Scenario`"),
-        ([("what: down, of: aws", "what: api, of: aws/us-east-1")], "it is of a provider"),
+        ([("what: down, of: aws", "what: api, of: aws/us-east-1")], "it applies to a provider"),
         ([("what: down, of: aws", "what: api, of: aws")], "give the Provider an `apiStatus`"),
         (
             [("what: down, of: aws, how: refuse", "what: path, from: edge-fr, of: aws")],
             "no client group: edge-de, edge-us",
         ),
-        ([("falseVerdicts: 0", "falseVerdicts: none")], "`none` is no whole number: write one without a unit"),
-        ([("what: down,", "what: slow, times: 2x,")], "`2x` is no whole number: write one without a unit"),
-        ([("falseVerdicts: 0", "falseVerdicts: -1")], "`-1` is no whole number"),
-        ([("what: down,", "what: clock, drift: 50,")], "`50` is no drift of a clock: write `50 ppm`, from 1 to 100000"),
-        ([("what: down,", "what: clock, drift: 200000 ppm,")], "`200000 ppm` is no drift of a clock"),
+        ([("falseVerdicts: 0", "falseVerdicts: none")], "`none` is not a whole number: write one without a unit"),
+        ([("what: down,", "what: slow, times: 2x,")], "`2x` is not a whole number: write one without a unit"),
+        ([("falseVerdicts: 0", "falseVerdicts: -1")], "`-1` is not a whole number"),
+        ([("what: down,", "what: clock, drift: 50,")], "`50` is not a clock drift: write `50 ppm`, from 1 to 100000"),
+        ([("what: down,", "what: clock, drift: 200000 ppm,")], "`200000 ppm` is not a clock drift"),
         (
             [("what: down, of: aws, how: refuse", "what: slow, times: 9, drift: 50 ppm, of: aws")],
             "short.yaml:9: spec.faults, number 1 (`what: slow`): drift: only a `clock` drifts: take it out",
@@ -257,7 +255,7 @@ fn a_file_that_does_not_fit_says_where_and_how() {
         ([("delay: 1ms..2ms", "latency: { matrix: nowhere.csv }, delay: 1ms")], "nowhere.csv"),
         (
             [("what: down, of: aws, how: refuse", "what: split, regions: 2, of: aws")],
-            "spec.faults, number 1 (`what: split`): does not fit `of: aws`: it is of a region",
+            "spec.faults, number 1 (`what: split`): does not fit `of: aws`: it applies to a region",
         ),
         ([("at: 35s", "at: 35s..2min")], "it would begin after the run has ended, which `lasts` 90"),
         ([("what: down, of: aws", "what: split, of: server")], "regions: say how many"),
@@ -278,7 +276,7 @@ fn a_file_that_does_not_fit_says_where_and_how() {
     }
 }
 
-/// The same with what a provider's API takes to be in trouble.
+/// The short scenario with a provider API outage.
 fn apis(changes: &[(&str, &str)]) -> anyhow::Result<Scenario> {
     let fleet = "fleet: { providers: 3, regionsEach: 2, vantages: 8, outside: 2, endpoints: 12, apis: true }";
     let api = "what: api, of: p1, how: refuse }\n    - { at: 90s, lasts: 30s, what: errs, share: 12 %, of: p1/r1 }";
@@ -297,17 +295,18 @@ fn what_a_provider_carries_stays_while_its_api_is_in_trouble() {
     assert_eq!(outcome.broken, Vec::<String>::new());
     let (told, verdicts) = (outcome.apis[0].found.unwrap(), outcome.verdicts);
     assert!(outcome.apis.len() == 1 && told > 10 * SECOND && verdicts > 0, "three failures in a row: {outcome:?}");
-    // It is the API that holds it: another cloud's, or none at all, and the gray place is left.
+    // The API outage is what holds the traffic: with another provider's outage, or none, traffic leaves the gray
+    // region.
     for other in [("what: api, of: p1", "what: api, of: p2"), ("what: api, of: p1, how: refuse", "what: mute, of: v1")]
     {
         let broken = play(&apis(&[other]).unwrap(), 5).broken;
         assert!(broken.iter().any(|b| b.contains("moves, expected at most 0")), "{other:?}: {broken:?}");
     }
     let late = play(&apis(&[("apiToldWithin: 20s", "apiToldWithin: 1s")]).unwrap(), 5).broken;
-    assert!(late.iter().any(|b| b.contains("the API of p1, in trouble at 35 s, was found so after")), "{late:?}");
+    assert!(late.iter().any(|b| b.contains("the API outage of p1 at 35 s was detected after")), "{late:?}");
 }
 
-/// A place of which no edge says a word answers its health checks and nothing that people do.
+/// A scenario without load reports, in which a region passes health checks but fails all real requests.
 fn silent(changes: &[(&str, &str)]) -> Scenario {
     let fleet = "fleet: { providers: 3, regionsEach: 2, vantages: 8, outside: 2, endpoints: 12, userPath: true }";
     let changed = [
@@ -322,10 +321,10 @@ fn silent(changes: &[(&str, &str)]) -> Scenario {
 fn a_user_path_finds_what_no_health_check_and_no_edge_tells() {
     let outcome = play(&silent(&[]), 3);
     assert_eq!((outcome.broken, outcome.lighter.len()), (vec![], 1));
-    // It is the user path that finds it, and nothing else would.
+    // Only the user path detects it.
     let blind = play(&silent(&[("userPath: true", "userPath: false")]), 3).broken;
     assert!(blind.iter().any(|b| b.contains("carried less never")), "{blind:?}");
-    // `downs` counts any: those of what is dead too.
+    // `downs` counts correct verdicts too.
     let dead =
         play(&silent(&[("what: lies, of: p1/r1, share: 100 %", "what: down, of: p1/r1, how: refuse")]), 3).broken;
     assert!(dead.iter().any(|b| b.contains("Down verdicts, expected at most 0")), "{dead:?}");
@@ -337,11 +336,11 @@ fn an_api_found_in_trouble_that_is_well_counts_as_false() {
     let candidate = run::fleet(&scenario).unwrap();
     let provider = |name: &str| candidate.fleet.provider(&Name::new(name).unwrap()).unwrap();
     let mut world = World::new(&scenario, candidate.clone(), 1, false).unwrap();
-    for (name, at, words) in [("p1", 100, ""), ("p2", 100, "1 APIs"), ("p1", 240, "2 APIs")] {
+    for (name, at, words) in [("p1", 100, ""), ("p2", 100, "1 healthy APIs"), ("p1", 240, "2 healthy APIs")] {
         world.watch.apis.look([provider(name)].into(), at * SECOND);
         world.watch.apis.look([].into(), at * SECOND + 1);
         let unmet = world.watch.unmet(&candidate.fleet, 0).join("; ");
-        assert_eq!(unmet.contains("APIs that were well were found in trouble"), !words.is_empty(), "{name}: {unmet}");
+        assert_eq!(unmet.contains("healthy APIs were reported impaired"), !words.is_empty(), "{name}: {unmet}");
         assert!(unmet.contains(words), "{name}: {unmet}");
     }
 }
@@ -369,13 +368,13 @@ fn gossip_alone_is_judged_by_its_own_expectations() {
     assert_eq!(outcome.broken, Vec::<String>::new());
     assert_eq!(run::over_all(&scenario, std::slice::from_ref(&outcome)), Vec::<Together>::new());
     assert_eq!((outcome.faults, outcome.deaths.len(), outcome.met.len(), outcome.verdicts), (2, 1, 1, 0));
-    // Whoever is told down must be told down, and whoever was split off be found again: neither takes no time at all.
+    // Detecting the crash and converging after the split must both take some time.
     assert!(outcome.deaths[0].found.is_some_and(|after| after > SECOND), "{outcome:?}");
     assert!(outcome.met[0].is_some_and(|after| after > 0), "{outcome:?}");
     assert!(outcome.steady.is_some_and(|p| p.mean > 50 && p.most >= p.mean), "{outcome:?}");
     for (good, bad, words) in [
         ("allSeeP99: 6s", "allSeeP99: 100ms", "killed probers until all members knew"),
-        ("convergedWithin: 15s", "convergedWithin: 1us", "every member had every other"),
+        ("convergedWithin: 15s", "convergedWithin: 1us", "membership converged"),
         ("steadyBytes: 5000", "steadyBytes: 5", "B/s outside of faults, expected at most 5"),
         ("lossBytes: 9000", "lossBytes: 9", "B/s in the 10 s after a loss, expected at most 9"),
     ] {
@@ -387,10 +386,10 @@ fn gossip_alone_is_judged_by_its_own_expectations() {
     }
 }
 
-/// The page shows a file that somebody who does not know the simulator can run, and one that holds every key.
+/// The documentation has a runnable introductory scenario, and one that shows every key.
 #[test]
 fn the_files_on_the_page_are_taken_and_the_first_one_holds() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/simulation.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/scenarios.md");
     let text = std::fs::read_to_string(page).unwrap();
     let blocks: Vec<&str> = text.split("```yaml\n").skip(1).filter_map(|b| b.split("```").next()).collect();
     let scenarios: Vec<Scenario> = blocks.iter().map(|b| Scenario::parse(b, Path::new(page)).unwrap()).collect();
@@ -425,7 +424,7 @@ fn a_dense_trace_names_faults_and_verdicts() {
 fn a_panic_of_the_product_is_what_came_of_its_seed() {
     let scenario = short(&[]).unwrap();
     let mut candidate = run::fleet(&scenario).unwrap();
-    // No configuration gives such a fleet, and the kernel trusts it.
+    // No configuration produces such a fleet, and the planner does not check for it.
     std::sync::Arc::make_mut(&mut candidate.fleet).classes[0].service = 99.into();
     let outcomes = run::run_all(&scenario, &candidate, &[3, 4]).unwrap();
     assert_eq!(outcomes.iter().map(|o| o.seed).collect::<Vec<_>>(), [3, 4]);

@@ -1,17 +1,11 @@
-//! What happened, as a hash that two runs of one seed share, and on wish as lines for people.
-//!
-//! Owns the order of what is hashed. Refuses anything that is not of virtual time: no address, no real clock.
+//! The trace of a run: a hash that is equal for two runs of one seed, and optional readable lines. Nothing from real
+//! time or memory addresses may enter it.
 
 use crate::units::{MILLI, Nanos, SECOND};
 use ring::digest::{Context, SHA256};
 
-/// Explains the dense lines.
-pub const LEGEND: &str = "\
-one line a second; t = seconds since the start
-probers, in the order of the fleet: o runs, p stands still, x dead, m cut off (mute, deaf or no way out), s sees badly
-servers, where there are several: the same, and D drives
-regions, as the server sees them: . healthy, D down, ~ degraded, ? unknown; with a ! where something is really wrong
-gen = committed generation, store = well, away or full; below a line: what happened within that second";
+/// The legend for trace lines.
+pub const LEGEND: &str = "one line per second; t = seconds since the start\nprobers, in fleet order: o running, p paused, x dead, m cut off (mute, deaf or no outbound path), s lossy\nservers, if there are several: the same, and D for the leader\nregions, as the server sees them: . healthy, D down, ~ degraded, ? unknown; ! marks a real fault\ngen = committed generation, store = its state; events within a second are listed below its line";
 
 pub(crate) struct Trace {
     hash: Context,
@@ -24,7 +18,7 @@ impl Trace {
         Self { hash: Context::new(&SHA256), lines: dense.then(Vec::new), events: 0 }
     }
 
-    /// Takes one event.
+    /// Adds an event to the hash.
     pub(crate) fn event(&mut self, at: Nanos, kind: &str, who: usize, bytes: &[u8]) {
         self.events += 1;
         self.hash.update(&at.to_be_bytes());
@@ -34,7 +28,7 @@ impl Trace {
         self.hash.update(bytes);
     }
 
-    /// A line for people, where they asked for it.
+    /// Adds a readable line, if tracing is on.
     pub(crate) fn note(&mut self, at: Nanos, text: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
             lines.push(format!("  {:>4}.{:03} {}", at / SECOND, at % SECOND / MILLI, text()));
@@ -53,7 +47,7 @@ impl Trace {
         hash
     }
 
-    /// The lines, where they were asked for.
+    /// Takes the recorded lines.
     pub(crate) fn lines(&mut self) -> Vec<String> {
         self.lines.take().unwrap_or_default()
     }

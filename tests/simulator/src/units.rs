@@ -1,6 +1,4 @@
-//! Texts of a scenario: lengths of time, spans of them, shares.
-//!
-//! Owns what a person may write there and the sentence that says how. Refuses numbers without a unit.
+//! Parsing and formatting of durations, ranges and shares in scenario files. Units are required.
 
 use serde::Deserialize;
 use serde::de::Error;
@@ -13,7 +11,7 @@ pub const SECOND: Nanos = 1_000_000_000;
 /// One millisecond.
 pub const MILLI: Nanos = 1_000_000;
 
-/// A length of time: `500us`, `200ms`, `3s`, `10min`, `2h`.
+/// A duration: `500us`, `200ms`, `3s`, `10min`, `2h`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Length(pub Nanos);
 
@@ -35,12 +33,12 @@ impl<'de> Deserialize<'de> for Length {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = String::deserialize(from)?;
         Self::read(&text).ok_or_else(|| {
-            D::Error::custom(format!("`{text}` is no length of time: write 500us, 200ms, 3s, 10min or 2h"))
+            D::Error::custom(format!("`{text}` is not a duration: write 500us, 200ms, 3s, 10min or 2h"))
         })
     }
 }
 
-/// A length of time, or a span from which one is drawn: `3s`, `50ms..500ms`.
+/// A duration, or a range to draw one from: `3s`, `50ms..500ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Span {
     /// The shortest.
@@ -60,7 +58,7 @@ impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = String::deserialize(from)?;
         let bad = || {
-            D::Error::custom(format!("`{text}` is no span of time: write `3s`, or `50ms..500ms`, the shorter first"))
+            D::Error::custom(format!("`{text}` is not a duration or range: write `3s`, or `50ms..500ms`, the shorter first"))
         };
         let (from, to) = text.split_once("..").unwrap_or((&text, &text));
         let (from, to) = (Length::read(from).ok_or_else(bad)?.0, Length::read(to).ok_or_else(bad)?.0);
@@ -73,7 +71,7 @@ impl<'de> Deserialize<'de> for Span {
 pub struct Share(pub u32);
 
 impl Share {
-    /// All of it.
+    /// 100 %.
     pub const ALL: u32 = 1_000_000;
 
     fn read(text: &str) -> Option<Self> {
@@ -97,18 +95,18 @@ impl<'de> Deserialize<'de> for Share {
         let text = String::deserialize(from)?;
         Self::read(&text).ok_or_else(|| {
             D::Error::custom(format!(
-                "`{text}` is no share: write `5 %` or `0.5 %`, from 0 to 100 with four decimals at most"
+                "`{text}` is not a share: write `5 %` or `0.5 %`, from 0 to 100 with four decimals at most"
             ))
         })
     }
 }
 
-/// How fast a clock goes wrong, in millionths: `50 ppm`.
+/// Clock drift in parts per million: `50 ppm`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Drift(pub i32);
 
 impl Drift {
-    /// A tenth: worse than any clock that anybody would go on with.
+    /// 10 %, worse than any usable clock.
     pub const MOST: i32 = 100_000;
 
     fn read(text: &str) -> Option<Self> {
@@ -122,23 +120,23 @@ impl<'de> Deserialize<'de> for Drift {
         Self::read(&text).ok_or_else(|| {
             let most = Self::MOST;
             D::Error::custom(format!(
-                "`{text}` is no drift of a clock: write `50 ppm`, from 1 to {most}; `back: true` makes it lose"
+                "`{text}` is not a clock drift: write `50 ppm`, from 1 to {most}; `back: true` makes the clock slow"
             ))
         })
     }
 }
 
-/// A count, for fields that may be left out.
+/// Deserialises a whole number.
 ///
 /// # Errors
-/// When the text is no whole number, or too large for the field.
+/// If the text is not a whole number or is too large for the field.
 pub(crate) fn whole<'de, D: serde::Deserializer<'de>, T: std::str::FromStr>(from: D) -> Result<T, D::Error> {
     let text = String::deserialize(from)?;
-    let no_number = || D::Error::custom(format!("`{text}` is no whole number: write one without a unit, as 3"));
+    let no_number = || D::Error::custom(format!("`{text}` is not a whole number: write one without a unit, such as 3"));
     text.trim().parse().map_err(|_| no_number())
 }
 
-/// The same where nothing stands for no limit.
+/// The same for an optional limit.
 ///
 /// # Errors
 /// As [`whole`].

@@ -1,6 +1,5 @@
-//! What is true, held against what is said: false verdicts, wrong downs, late ones, and the invariants at every step.
-//!
-//! Owns the counting. Refuses to steer: nothing here changes the run.
+//! Compares the system's output with ground truth: false or late verdicts, false member downs, and the invariants at
+//! every step. It only observes and never affects the run.
 
 use crate::apis::Apis;
 use crate::check::limits::{within_limits, within_shares};
@@ -25,20 +24,20 @@ use tidegate_domain::{
 };
 use tidegate_store::record::MoveSummary;
 
-/// A verdict may lag behind the truth by so much: the time until a repaired place is called well again.
+/// How far a verdict may lag the truth: the time for a repaired location to be declared healthy.
 const LAG: Nanos = 15 * SECOND;
-/// A verdict is told so long after it was made, at most: the write of its decision lies between.
+/// Maximum delay between making a verdict and reporting it, during which its decision is written.
 const TOLD_WITHIN: Millis = Millis(100);
-/// The same where the write goes over a network: a loop that has no answer judges anew after two seconds.
+/// The same with a networked store, where the control loop re-evaluates after two seconds without an answer.
 const TOLD_WITHIN_AMONG: Millis = Millis(2_500);
-/// Violations that are kept in words.
+/// Maximum number of violation messages recorded.
 const KEPT: usize = 20;
 
-/// Whether something is so.
+/// A condition, and when it last ended.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Spell {
     so: bool,
-    /// When it last ceased to be.
+    /// When it last became false.
     ceased: Option<Nanos>,
 }
 impl Spell {
@@ -48,45 +47,45 @@ impl Spell {
         }
         self.so = so;
     }
-    /// Whether it is, or was until lately.
+    /// Whether it holds now or did recently.
     pub(crate) fn was(self, now: Nanos) -> bool {
         self.so || self.ceased.is_some_and(|at| now < at + LAG)
     }
 }
 
-/// The truth about one endpoint.
+/// Ground truth for one endpoint.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Truth {
-    /// Anything but well.
+    /// Unhealthy in any way.
     bad: Spell,
-    /// Not served at all, or half of its requests fail or are answered too late: more than gray.
+    /// Worse than gray: not serving, or half of its requests fail or time out.
     pub(crate) dead: Spell,
 }
 
-/// A loss that must be found.
+/// An outage that must be detected.
 #[derive(Debug, Clone)]
 pub(crate) struct Loss {
     whom: Whom,
     from: Nanos,
     to: Nanos,
-    /// Whether a verdict is due: the probers see nothing where only requests fail.
+    /// Whether a verdict is expected. Probers see nothing if only real requests fail.
     told: bool,
     pub(crate) verdict: Option<Nanos>,
     pub(crate) moved: Option<Nanos>,
-    /// For how long of it, before the weight was gone, no server could act, or none knew of it.
+    /// Time before the weight was removed during which no server could act or see the outage.
     unserved: Nanos,
 }
 
-/// For how long something was so, and after how long that was found; none: not while it lasted.
+/// How long a condition lasted and how long it took to detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lasted {
     /// Nanoseconds.
     pub lasted: Nanos,
-    /// Nanoseconds from the beginning.
+    /// Nanoseconds from its start. `None` if it was not detected while it lasted.
     pub found: Option<Nanos>,
 }
 impl Lasted {
-    /// Whether it was so for that long and not found by then.
+    /// Whether it lasted at least `limit` and was not detected by then.
     pub(crate) fn is_late(&self, limit: Nanos) -> bool {
         self.lasted >= limit && self.found.is_none_or(|after| after > limit)
     }
@@ -98,18 +97,18 @@ struct Death {
     process: usize,
     from: Nanos,
     to: Nanos,
-    /// The members that no fault touches meanwhile: they must know.
+    /// The members without faults during this time, all of which must notice.
     by: Vec<usize>,
     seen: BTreeMap<usize, Nanos>,
 }
 
-/// What one server knows and has said.
+/// One server's inputs and reported verdicts.
 #[derive(Debug, Default)]
 pub(crate) struct Ear {
     told: BTreeMap<Accused, Health>,
-    /// As it holds them to be.
+    /// The probers that it considers cut off.
     cut_off: Vec<CutOff>,
-    /// The newest report per vantage as it got it, and what each replaced, the newest last.
+    /// The latest report per vantage, and an undo log of the reports they replaced, newest last.
     seen: Vec<Option<VantageReport>>,
     undo: VecDeque<(Mono, usize, Option<VantageReport>)>,
 }
@@ -117,19 +116,19 @@ pub(crate) struct Ear {
 #[derive(Debug)]
 pub(crate) struct Watch {
     expect: Expect,
-    /// Moves and verdicts before this belong to the start.
+    /// Moves and verdicts before this time count as startup.
     settled: Nanos,
     end: Nanos,
     truth: Vec<Truth>,
-    /// Until when a process is not judged as a healthy one.
+    /// Per process, the time until which it does not count as healthy.
     pub(crate) unwell: Vec<Nanos>,
-    /// By server, and where each stands.
+    /// Each server's record and region.
     ears: Vec<Ear>,
     places: Vec<RegionIx>,
     pub(crate) terms: Terms,
-    /// What edges use, where there are several servers.
+    /// The plans that edges use, with several servers.
     pub(crate) in_use: Vec<Arc<Plan>>,
-    /// Something was wrong with a place, or with the ways there.
+    /// Whether any location or path has had a fault.
     touched: bool,
     pub(crate) plan: Option<Arc<Plan>>,
     pub(crate) lighter: Lighter,
@@ -141,29 +140,29 @@ pub(crate) struct Watch {
     pub(crate) paced: Paced,
     pub(crate) losses: Vec<Loss>,
     deaths: Vec<Death>,
-    /// Moments at which a split was healed, and when everybody had everybody again.
+    /// When each partition healed, and when membership converged.
     pub(crate) heals: Vec<(Nanos, Option<Nanos>)>,
     pub(crate) verdicts: u64,
     pub(crate) false_at_start: u64,
     pub(crate) false_verdicts: u64,
     pub(crate) false_region_verdicts: u64,
-    /// Of the false ones, those that were true once, or said less than down, and stood long after the repair.
+    /// The false verdicts that persisted long after a repair, including those milder than Down.
     pub(crate) outlived: u64,
     pub(crate) false_member_downs: u64,
-    /// Down verdicts on endpoints that were only gray: no part of the false ones.
+    /// Down verdicts on endpoints that were only gray. Not counted as false.
     pub(crate) gray_downs: u64,
     /// Down verdicts of any kind.
     pub(crate) downs: u64,
     pub(crate) moves: u64,
-    /// Of these, the ones before anything was wrong with any place.
+    /// Moves made before any location had a fault.
     pub(crate) needless: u64,
     pub(crate) faults: Vec<String>,
     pub(crate) more: u64,
 }
 
-/// Whether a fault takes a process out of the healthy ones.
+/// Whether a fault makes a process count as unhealthy.
 pub(crate) fn hinders(f: &Planned, fleet: &Fleet, servers: &[RegionIx], process: usize) -> bool {
-    // Members on two sides of a split, or of a lost path, have no path to each other.
+    // Members on opposite sides of a partition or broken path cannot reach each other.
     let beside = match fleet.vantages.get(process) {
         Some(vantage) => f.side.is_some_and(|s| s.has_region(fleet, vantage.region)),
         None => f.touches(fleet, servers[process - fleet.vantages.len()]),
@@ -184,7 +183,7 @@ pub(crate) fn hinders(f: &Planned, fleet: &Fleet, servers: &[RegionIx], process:
     hit && (own || (f.fault.what == What::Down && f.how != How::Err))
 }
 
-/// What a fault takes away that must be found, in a run that lasts until `end`.
+/// The outage that a fault causes, if any, in a run that lasts until `end`.
 fn loss(f: &Planned, end: Nanos) -> Option<Loss> {
     let liar = f.fault.what == What::Lies && f.fault.share.0 >= Share::ALL / 2;
     let lost = f.whom.is_place() && (liar || matches!(f.fault.what, What::Down | What::Cut));
@@ -193,7 +192,7 @@ fn loss(f: &Planned, end: Nanos) -> Option<Loss> {
 }
 
 impl Watch {
-    /// `servers` is where each server stands.
+    /// `servers` gives each server's region.
     pub(crate) fn new(scenario: &Scenario, fleet: &Fleet, servers: &[RegionIx], all: &[Planned]) -> Self {
         let end = scenario.spec.lasts.0;
         let settled = scenario.spec.settles.map_or(faults::SETTLE, |s| s.0);
@@ -246,12 +245,12 @@ impl Watch {
         }
     }
 
-    /// It is known only now what a fault takes away.
+    /// Registers the outage of a fault whose target was resolved at run time.
     pub(crate) fn lose(&mut self, planned: &Planned) {
         self.losses.extend(loss(planned, self.end));
     }
 
-    /// Something that may never be.
+    /// Records an invariant violation.
     pub(crate) fn fault(&mut self, at: Nanos, what: &str) {
         if self.faults.len() < KEPT {
             self.faults.push(format!("{}: {what}", moment(at)));
@@ -260,7 +259,7 @@ impl Watch {
         }
     }
 
-    /// Faults began or ended.
+    /// Updates the ground truth after faults began or ended.
     pub(crate) fn truth(&mut self, now: Nanos, fleet: &Fleet, all: &[Planned]) {
         for (e, truth) in self.truth.iter_mut().enumerate() {
             let endpoint = EndpointIx::from(e);
@@ -305,7 +304,7 @@ impl Watch {
         bad >= 2 || (bad > 0 && bad == serving.len())
     }
 
-    /// Whether what is accused is `what`, or was until lately, by itself or by the place that it stands in.
+    /// Whether the subject, or its region or provider, is or recently was in state `what`.
     fn is_true(&self, fleet: &Fleet, accused: Accused, now: Nanos, what: fn(&Truth) -> Spell) -> bool {
         let region = |r: RegionIx| {
             self.region_was(fleet, r, now, what) || self.provider_was(fleet, fleet.provider_of(r), now, what)
@@ -321,14 +320,14 @@ impl Watch {
         if self.ears.len() > 1 { TOLD_WITHIN_AMONG } else { TOLD_WITHIN }
     }
 
-    /// A server starts: it knows nothing of what the process before it had heard.
+    /// Resets a server's record when it restarts.
     pub(crate) fn begun(&mut self, server: usize) {
         if let Some(ear) = self.ears.get_mut(server) {
             *ear = Ear { seen: vec![None; ear.seen.len()], ..Ear::default() };
         }
     }
 
-    /// A report reached a server.
+    /// Records a report that reached a server.
     pub(crate) fn reported(&mut self, fleet: &Fleet, server: usize, report: &ReportIn, arrived: Mono) {
         let Some(v) = fleet.vantages.iter().position(|v| v.name.as_str() == report.vantage) else { return };
         let revision = if report.revision == fleet.revision.short() { fleet.revision } else { Revision::default() };
@@ -353,8 +352,9 @@ impl Watch {
         }
     }
 
-    /// I15, on what the server had when it judged: a verdict that comes with a move is told when the move is kept. Between
-    /// the two reports came in, and others grew stale: every moment at which one did is tried, by the server's clock.
+    /// Checks I15 against the reports the server had when it decided. A verdict that causes a move is only reported
+    /// once the move is stored, and reports may arrive or expire in between, so every such moment on the server's clock
+    /// is tried.
     fn by_the_rule(&self, fleet: &Fleet, ear: &Ear, verdict: &Verdict, at: (Mono, Nanos)) -> Result<(), String> {
         let (cut_off, (told, now)) = (ear.cut_off.as_slice(), at);
         let failing = self.requests.failing(now);
@@ -382,7 +382,7 @@ impl Watch {
         said
     }
 
-    /// Takes a verdict of a server, told at a moment by its clock; whether it says of something well that it is down.
+    /// Checks a verdict reported at `at`, and returns whether it is a false Down.
     pub(crate) fn verdict(&mut self, fleet: &Fleet, server: usize, verdict: &Verdict, at: (Mono, Nanos)) -> bool {
         let (_, now) = at;
         self.verdicts += 1;
@@ -408,14 +408,14 @@ impl Watch {
         self.is_false(fleet, verdict.accused, now)
     }
 
-    /// Whether a Down verdict that is told now is on what is not down. Counts it.
+    /// Counts and returns whether a Down verdict is on a subject that is not down.
     fn is_false(&mut self, fleet: &Fleet, accused: Accused, now: Nanos) -> bool {
         if self.is_true(fleet, accused, now, |t| t.dead) {
             return false;
         }
         let gray = self.is_true(fleet, accused, now, |t| t.bad);
         let endpoint = if let Accused::Endpoint(e) = accused { Some(e) } else { None };
-        // Near half of all, the edges may see more than half fail.
+        // Near a 50 % error rate, the edges may see more than half fail.
         let edges_say = endpoint.is_some_and(|e| {
             let (of, failing) = (&fleet.endpoints[e.at()], self.requests.failing(now));
             [None, Some(e)].iter().any(|part| failing.contains(&(of.service, of.region, *part)))
@@ -451,14 +451,14 @@ impl Watch {
         self.mark_moved(fleet, now);
     }
 
-    /// For so long no server could act: edges keep what they have.
+    /// Excludes time in which no server could act from the outages' reaction times.
     pub(crate) fn excuse(&mut self, nobody: Nanos, now: Nanos) {
         for loss in self.losses.iter_mut().filter(|l| l.moved.is_none() && (l.from..=l.to).contains(&now)) {
             loss.unserved += nobody.min(now - loss.from);
         }
     }
 
-    /// A loss without weight on it is moved away from; of several servers, at every edge.
+    /// Marks outages that no longer have any weight; with several servers, at every edge.
     pub(crate) fn mark_moved(&mut self, fleet: &Fleet, now: Nanos) {
         let plans = if self.in_use.is_empty() { self.plan.as_slice() } else { self.in_use.as_slice() };
         let carries = |whom: Whom| plans.iter().any(|plan| carried(fleet, plan, whom, None) > 0);
@@ -472,19 +472,19 @@ impl Watch {
         }
     }
 
-    /// Of each loss, how long it lasted and after how long its verdict came.
+    /// Each outage's duration and time to its verdict.
     pub(crate) fn losses(&self) -> Vec<Lasted> {
         let of = |l: &Loss| Lasted { lasted: l.to.saturating_sub(l.from), found: l.verdict.map(|at| at - l.from) };
         self.losses.iter().filter(|l| l.told).map(of).collect()
     }
 
-    /// Of all that must be left, how long it was lost and after how long it carried nothing.
+    /// Each outage's duration and time until it carried no traffic.
     pub(crate) fn lasted(&self) -> Vec<Lasted> {
         let of = |l: &Loss| Lasted { lasted: l.to.saturating_sub(l.from), found: l.moved.map(|at| at - l.from) };
         self.losses.iter().map(of).collect()
     }
 
-    /// Of each split, how long the run went on after it, and after how long every member had every other.
+    /// For each partition, the remaining run time after it healed and the time to converge.
     pub(crate) fn healed(&self) -> Vec<Lasted> {
         let of = |(healed, met): &(Nanos, Option<Nanos>)| Lasted {
             lasted: self.end.saturating_sub(*healed),
@@ -493,7 +493,7 @@ impl Watch {
         self.heals.iter().map(of).collect()
     }
 
-    /// Of each killed prober, how long it was dead and after how long every member knew that no fault touched meanwhile.
+    /// For each killed prober, how long it was dead and the time until every fault-free member noticed.
     pub(crate) fn deaths(&self) -> Vec<Lasted> {
         let of = |d: &Death| {
             let seen: Option<Vec<Nanos>> = d.by.iter().map(|p| d.seen.get(p).map(|at| at - d.from)).collect();
@@ -502,7 +502,7 @@ impl Watch {
         self.deaths.iter().filter(|d| !d.by.is_empty()).map(of).collect()
     }
 
-    /// What does not meet the expectations, in sentences.
+    /// Messages for the expectations that were not met.
     pub(crate) fn unmet(&self, fleet: &Fleet, renewals: u64) -> Vec<String> {
         let e = &self.expect;
         let mut out = Vec::new();
@@ -512,16 +512,16 @@ impl Watch {
             }
         };
         let too_gray = self.gray_downs.saturating_sub(e.gray_downs.unwrap_or(0));
-        let outlived = format!("verdicts on what was not so, {} of them long after the repair", self.outlived);
-        let what = if self.outlived > 0 { &outlived } else { "Down verdicts on what was not down" };
+        let outlived = format!("false verdicts, {} of them long after the repair", self.outlived);
+        let what = if self.outlived > 0 { &outlived } else { "false Down verdicts" };
         most(e.false_verdicts, self.false_verdicts + too_gray, what);
         most(e.false_region_verdicts, self.false_region_verdicts, "of them on regions or providers");
-        most(e.false_findings, self.findings.wrong, "findings of paths, gossip or probers that were well");
+        most(e.false_findings, self.findings.wrong, "false findings of paths, gossip or probers");
         most(e.downs, self.downs, "Down verdicts");
-        most(e.false_member_downs, self.false_member_downs, "times a well member was called down by a well one");
+        most(e.false_member_downs, self.false_member_downs, "times a healthy member was declared down by a healthy one");
         most(e.renewals, renewals, "members came back under a new generation");
         most(e.moves, self.moves, "moves");
-        most(e.needless_moves, self.needless, "moves before anything was wrong with any place");
+        most(e.needless_moves, self.needless, "moves before any location had a fault");
         for loss in &self.losses {
             let mut late = |limit: Option<Nanos>, got: Option<Nanos>, what: &str| {
                 let Some(limit) = limit.filter(|l| loss.to - loss.from.min(loss.to) >= *l) else { return };
@@ -537,7 +537,7 @@ impl Watch {
             };
             late(e.verdict_within.map(|l| l.0).filter(|_| loss.told), loss.verdict, "its verdict came after");
             let served = loss.moved.map(|at| at - loss.unserved);
-            // Weight that never went is late only if a server could act for that long before the loss ended.
+            // Weight that was never removed is only late if a server could act for that long during the outage.
             let had_time =
                 |limit: &Nanos| served.is_some() || loss.to.saturating_sub(loss.from + loss.unserved) >= *limit;
             late(
@@ -563,14 +563,14 @@ impl Watch {
             for ((healed, met), _) in self.heals.iter().zip(self.healed()).filter(|(_, l)| l.is_late(limit.0)) {
                 let after = met.map_or("never".to_owned(), |at| format!("{} ms later", (at - healed) / MILLI));
                 let (at, ms) = (healed / SECOND, limit.0 / MILLI);
-                out.push(format!("healed at {at} s, every member had every other {after}, expected within {ms} ms"));
+                out.push(format!("healed at {at} s, membership converged {after}, expected within {ms} ms"));
             }
         }
         out
     }
 }
 
-/// Whether a split could be served there at once: nothing there is ill in any way, and it is not just coming back.
+/// Whether a split could move to this region immediately: it is permitted, fully healthy and not still recovering.
 fn is_open(fleet: &Fleet, state: &State, class: ClassIx, group: GroupIx, region: RegionIx) -> bool {
     let service = fleet.classes[class.at()].service;
     let mut own =
@@ -585,7 +585,7 @@ fn is_open(fleet: &Fleet, state: &State, class: ClassIx, group: GroupIx, region:
 }
 
 impl World {
-    /// A member says of another that there is a path to it, or none.
+    /// Records that member `by` saw another come up or go down.
     pub(crate) fn member(&mut self, by: usize, name: &Name, up: bool) {
         let of = self.process_called(name);
         self.trace.event(self.now, if up { "up" } else { "gone" }, by, name.as_str().as_bytes());
@@ -599,7 +599,7 @@ impl World {
         let well = |p: usize| self.watch.unwell[p] <= now;
         if well(by) && well(of) {
             self.watch.false_member_downs += 1;
-            self.trace.note(now, || format!("FALSE member {name} called down by process {by}"));
+            self.trace.note(now, || format!("FALSE member {name} declared down by process {by}"));
         }
     }
 
@@ -609,7 +609,7 @@ impl World {
         vantage.unwrap_or_else(|| self.server_at() + number().unwrap_or(0))
     }
 
-    /// The only server publishes.
+    /// Checks a single server's publication.
     pub(crate) fn published(&mut self, plan: &Arc<Plan>, generation: u64, decision: u64) {
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
         let Some(model) = self.servers[0].controller.model() else { return };
@@ -626,7 +626,7 @@ impl World {
         for fault in checks.into_iter().filter_map(Result::err) {
             self.watch.fault(now, &fault);
         }
-        // A server that starts publishes what stood before: no decision anew.
+        // A restarted server republishes the stored plan, which is not a new decision.
         if self.watch.published.is_some_and(|last| last.generation < generation) {
             self.decided(plan, decision);
         }
@@ -634,13 +634,13 @@ impl World {
         self.watch.plan(&fleet, plan, now);
     }
 
-    /// I8 of classes, I9, I10, I13 and I16, on what the decision was made of. The alarms that came of it.
+    /// Checks I8 for classes, I9, I10, I13 and I16 against the decision's input. Returns its alarms.
     pub(crate) fn decided(&mut self, plan: &Arc<Plan>, decision: u64) -> Vec<Alarm> {
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
         let (decision, input) = match self.shelf.decided(decision) {
             Ok(Some(found)) => found,
             Ok(None) => {
-                self.watch.fault(now, &format!("I12: decision {decision} is not kept"));
+                self.watch.fault(now, &format!("I12: decision {decision} is not stored"));
                 return Vec::new();
             }
             Err(error) => {
@@ -664,7 +664,7 @@ impl World {
         report.alarms
     }
 
-    /// A verdict of a server changed: its newest picture is held against the truth.
+    /// Checks a server's changed verdicts against ground truth.
     pub(crate) fn verdicts(&mut self, server: usize) {
         let Some(model) = self.servers[server].controller.model() else { return };
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
@@ -674,13 +674,13 @@ impl World {
             let before = self.watch.ears[server].told.insert(verdict.accused, verdict.health);
             if before != Some(verdict.health) && self.watch.verdict(&fleet, server, verdict, (mono, now)) {
                 self.watch.recovery.counted(server, verdict.accused, now);
-                self.trace.note(now, || format!("FALSE verdict: {} is well", fleet.accused_name(verdict.accused)));
+                self.trace.note(now, || format!("FALSE verdict: {} is healthy", fleet.accused_name(verdict.accused)));
             }
         }
         self.recover();
     }
 
-    /// Once a second: what has come true without news, and the dense line.
+    /// Runs the time-based checks and writes the trace line, once a second.
     pub(crate) fn second(&mut self) {
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
         self.watch.mark_moved(&fleet, now);

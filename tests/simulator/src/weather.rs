@@ -1,49 +1,46 @@
-//! Bad times, in which much is lost, of single links and of whole hosts (Gilbert 1960, Elliott 1963).
-//!
-//! Owns when they begin and end, how a scenario's mean loss is dealt out to them, and the count of those that took anything.
-//! Refuses to know who says what.
+//! Burst loss on single links and whole hosts, by the Gilbert-Elliott model (Gilbert 1960, Elliott 1963).
 
 use crate::scenario::Bursts;
 use crate::units::{Nanos, Share};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-/// Good or bad until then.
+/// The current good or bad period and its end.
 #[derive(Debug, Clone, Copy, Default)]
 struct Spell {
     bad: bool,
     until: Nanos,
-    /// Something was lost in this bad time.
+    /// Whether anything was dropped in this burst.
     took: bool,
 }
 
-/// What the bad times of one kind are like.
+/// Burst parameters for links or for hosts.
 #[derive(Debug, Clone, Copy)]
 struct Climate {
-    /// How much of the time is bad, in the long run: what makes the mean loss come true.
+    /// The long-run fraction of time in the bad state, derived from the mean loss.
     part: f64,
-    /// Their mean length, in nanoseconds.
+    /// Mean burst length in nanoseconds.
     lasts: f64,
     loss: Share,
 }
 
-/// A link has one weather per direction; a host one for all that it sends and gets. Numbers of hosts are those of a link's ends.
+/// Burst state for each direction of each link, and for each host. Hosts are numbered like link ends.
 #[derive(Debug)]
 pub(crate) struct Weather {
     link: Climate,
     host: Climate,
     links: Vec<Option<Spell>>,
     hosts: Vec<Option<Spell>>,
-    /// Bad times of links that took something.
+    /// Link bursts that dropped something.
     pub(crate) bad_links: u64,
-    /// The same of hosts.
+    /// Host bursts that dropped something.
     pub(crate) bad_hosts: u64,
 }
 
 impl Weather {
-    /// For links from `senders` to `ends`, the senders among them.
+    /// Models links from `senders` hosts to `ends` hosts, which include the senders.
     pub(crate) fn new(bursts: Bursts, senders: usize, ends: usize) -> Self {
-        // What a link and two hosts let through, one after the other, is what the mean leaves over.
+        // The pass rates of a link and its two hosts must multiply to one minus the mean loss.
         let through = 1.0 - bursts.mean.part();
         let (lasts, loss, of_hosts) = (bursts.lasts.0 as f64, bursts.loss, bursts.hosts.part());
         let climate = |share: f64| Climate { part: (1.0 - through.powf(share)) / loss.part(), lasts, loss };
@@ -57,7 +54,7 @@ impl Weather {
         }
     }
 
-    /// Whether a bad time takes what is sent now.
+    /// Whether a burst drops a packet sent now.
     pub(crate) fn takes(&mut self, from: usize, to: usize, now: Nanos, rng: &mut StdRng) -> bool {
         let link = from * self.hosts.len() + to;
         if self.link.takes(&mut self.links[link], now, rng, &mut self.bad_links) {
@@ -73,7 +70,7 @@ impl Climate {
         if part <= 0.0 {
             return false;
         }
-        // Begun long ago: bad with its long-term share. This one ends at once, and the other kind begins.
+        // Start in the stationary distribution. This initial period ends at once and flips the state.
         let spell = spell.get_or_insert_with(|| Spell { bad: rng.random::<f64>() >= part, ..Spell::default() });
         while spell.until <= now {
             let bad = !spell.bad;
@@ -98,7 +95,7 @@ impl Share {
     fn part(self) -> f64 {
         f64::from(self.0) / f64::from(Self::ALL)
     }
-    /// Whether this share of all draws hits.
+    /// Returns true with this probability.
     pub(crate) fn hits(self, rng: &mut StdRng) -> bool {
         self.0 > 0 && rng.random_range(0..Self::ALL) < self.0
     }
@@ -110,8 +107,8 @@ mod tests {
     use crate::units::{Length, MILLI, SECOND};
     use rand::SeedableRng;
 
-    /// Two links of one host, each asked every 20 ms for three hours: the loss of one, and how much more often both lose at
-    /// once than chance would have it.
+    /// Samples two links of one host every 20 ms for three hours. Returns one link's loss rate, and how much more often
+    /// both lose together than if independent.
     fn played(hosts: u32, mean: u32) -> (f64, f64, Weather) {
         let lasts = Length(150 * MILLI);
         let bursts = Bursts { mean: Share(mean), lasts, loss: Share(600_000), hosts: Share(hosts) };
@@ -140,7 +137,7 @@ mod tests {
     #[test]
     fn a_bad_time_of_a_host_takes_from_all_of_its_links_at_once() {
         let (_, alone, of_links) = played(0, 50_000);
-        assert!((0.8..1.2).contains(&alone), "links know nothing of each other: {alone}");
+        assert!((0.8..1.2).contains(&alone), "links are independent: {alone}");
         assert!(of_links.bad_hosts == 0 && of_links.bad_links > 0);
         let (_, together, of_hosts) = played(1_000_000, 50_000);
         assert!(together > 5.0, "{together}");
@@ -151,11 +148,11 @@ mod tests {
     fn a_bad_time_counts_once_and_only_if_it_took_something() {
         let bursts = Bursts { mean: Share(500_000), lasts: Length(SECOND), loss: Share(990_000), hosts: Share(0) };
         let (mut weather, mut rng) = (Weather::new(bursts, 2, 2), StdRng::seed_from_u64(1));
-        // Asked once an hour: thousands of bad times pass between, and about half of the questions meet one.
+        // Sampled once an hour: thousands of bursts pass in between, and about half of the samples hit one.
         let lost = (1..=100).filter(|hour| weather.takes(0, 1, hour * 3_600 * SECOND, &mut rng)).count() as u64;
         assert!((30..70).contains(&lost) && weather.bad_links == lost, "{lost}: {}", weather.bad_links);
         let moment = 101 * 3_600 * SECOND;
         let more = (0..1_000).filter(|_| weather.takes(0, 1, moment, &mut rng)).count();
-        assert!(more == 0 || weather.bad_links == lost + 1, "one moment is one bad time: {more}");
+        assert!(more == 0 || weather.bad_links == lost + 1, "one instant is one burst: {more}");
     }
 }

@@ -1,7 +1,7 @@
-//! A cell in virtual time: probers, a server or several, edges that acknowledge, backends, and one queue of events.
+//! A cell in virtual time: probers, servers, edges, backends and one event queue.
 //!
-//! Owns time and who is told what when. Every process runs the code that ships: the gossip machine, the prober's schedule
-//! and judge, the controller with the kernel inside. Refuses real time and real chance: all randomness is the seed's.
+//! Every process runs production code: gossip, the prober, and the controller with its planner. All randomness comes
+//! from the seed.
 
 use crate::bytes::Bytes;
 use crate::clock::Clock;
@@ -37,15 +37,15 @@ use tidegate_domain::{EndpointIx, Fleet, Mono, Name, RegionIx, VantageIx, Wall};
 /// 2023-11-14; every run begins then.
 const START_MS: i64 = 1_700_000_000_000;
 const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
-/// What one process's socket holds while the process stands still.
+/// Datagrams that a paused process's socket can hold.
 const SOCKET_MAX: usize = 400;
 const WRITE: Nanos = 8 * MILLI;
-/// How often it is looked whether everybody has everybody again, and whether one of several servers drives.
+/// Interval of the membership convergence and leadership checks.
 const MET_EVERY: Nanos = 50 * MILLI;
-/// From a publication to the last edge's word.
+/// Time from a publication to the last edge's acknowledgement.
 const ACK: Nanos = 40 * MILLI;
 
-/// What happens next.
+/// An event for a process.
 #[derive(Debug)]
 pub(crate) enum Next {
     Wake,
@@ -59,13 +59,13 @@ pub(crate) enum Next {
         reached: bool,
     },
     Fed(Box<Input>),
-    /// To the shell of one of several servers.
+    /// For the I/O task of one of several servers.
     Said(Said),
 }
 
 #[derive(Debug)]
 pub(crate) enum Due {
-    /// To a process, for the life that it had when this was sent.
+    /// For one incarnation of a process.
     To {
         process: usize,
         life: u64,
@@ -76,13 +76,13 @@ pub(crate) enum Due {
     Stall(usize),
     Resume(usize),
     Second,
-    /// Whether everybody has everybody again.
+    /// Check whether membership has converged.
     Met,
-    /// A question comes to the store that several servers share.
+    /// A request arrives at the shared store.
     Store(Box<Request>),
-    /// Something comes to an edge.
+    /// An event for an edge.
     Edge(Heard),
-    /// Whether one of several servers drives.
+    /// Check whether there is a leader.
     Driven,
 }
 
@@ -114,12 +114,12 @@ pub(crate) struct Process {
     prober: Option<Prober>,
     address: SocketAddr,
     life: u64,
-    /// The number of its last start, as it is kept on its disk or in the store.
+    /// The number of its last start, as persisted on its disk or in the store.
     last_start: Option<u64>,
     pub(crate) clock: Clock,
-    /// So many reasons to stand still.
+    /// Number of active pauses.
     pub(crate) paused: u32,
-    /// It will stand still as soon as it has this in hand.
+    /// The store call at which it will pause.
     pub(crate) stops: Option<Stops>,
     pub(crate) held: Vec<Next>,
     wake_at: Option<Nanos>,
@@ -136,11 +136,11 @@ pub(crate) struct World {
     pub(crate) fleet: Arc<Fleet>,
     pub(crate) processes: Vec<Process>,
     pub(crate) servers: Vec<Server>,
-    /// Where each server stands.
+    /// Each server's region.
     pub(crate) places: Vec<RegionIx>,
     pub(crate) shelf: Shelf,
     pub(crate) candidate: Candidate,
-    /// Of the store that several servers share.
+    /// The members of the shared store, with several servers.
     pub(crate) quorum: Option<Quorum>,
     /// The edges' subscriptions, where there are several servers.
     pub(crate) subscribers: Vec<Subscriber>,
@@ -152,11 +152,11 @@ pub(crate) struct World {
     order: u64,
     by_address: BTreeMap<SocketAddr, usize>,
     stalls: Option<Stalls>,
-    /// Stalls that came.
+    /// Number of stalls so far.
     pub(crate) stalled: u64,
     pub(crate) bytes: Bytes,
     pub(crate) edges: Edges,
-    /// The number of the first server's process; there is none where only gossip runs.
+    /// Process index of the first server. There are no servers in gossip-only runs.
     server_at: usize,
     pub(crate) rng: StdRng,
     seed: u64,
@@ -259,7 +259,7 @@ impl World {
         self.server_at
     }
 
-    /// Counts the starts of a process.
+    /// A process's incarnation number.
     pub(crate) fn life(&self, process: usize) -> u64 {
         self.processes.get(process).map_or(0, |p| p.life)
     }
@@ -272,13 +272,13 @@ impl World {
         Wall(START_MS + self.processes[process].clock.wall_ms(self.now))
     }
 
-    /// By the clocks of a server.
+    /// The current time on a server's clocks.
     pub(crate) fn server_now(&self, server: usize) -> Now {
         let process = self.server_at + server;
         Now { mono: self.mono(process), wall: self.wall(process) }
     }
 
-    /// A process begins a life.
+    /// Starts a new incarnation of a process.
     pub(crate) fn start(&mut self, process: usize) -> Result<()> {
         let (now, wall) = (self.mono(process), self.wall(process));
         let server = process.checked_sub(self.server_at);
@@ -340,7 +340,7 @@ impl World {
         }
     }
 
-    /// Runs to the end of the scenario.
+    /// Processes events up to `end`.
     pub(crate) fn run_until(&mut self, end: Nanos) -> Result<()> {
         while let Some(Reverse(Entry { at, .. })) = self.queue.peek() {
             if *at > end {
@@ -362,7 +362,7 @@ impl World {
                 }
                 if self.processes[process].paused > 0 {
                     let of = &mut self.processes[process];
-                    // What it does itself is not lost; a socket holds only so much.
+                    // Internal events are never lost, but the socket buffer is bounded.
                     let fits = !matches!(next, Next::Datagram { .. }) || of.held.len() < SOCKET_MAX;
                     if fits && !matches!(next, Next::Wake) {
                         of.held.push(next);
@@ -413,7 +413,7 @@ impl World {
         }
     }
 
-    /// Whether every member that runs has every other, since the last split was healed.
+    /// Checks whether membership has converged since the last partition healed.
     fn meet(&mut self) {
         let Some((_, met @ None)) = self.watch.heals.last_mut() else { return };
         let running: Vec<&Process> = self.processes.iter().filter(|p| p.node.is_some()).collect();
@@ -425,7 +425,7 @@ impl World {
         }
     }
 
-    /// The process goes on: its loop turns first, then what waited in its sockets comes.
+    /// Resumes a process: its timers fire first, then its queued events are delivered.
     pub(crate) fn resume(&mut self, process: usize) -> Result<()> {
         let of = &mut self.processes[process];
         of.paused = of.paused.saturating_sub(1);
@@ -463,7 +463,7 @@ impl World {
                     self.trace.event(self.now, ended.as_str(), process, &what.to_be_bytes());
                 }
                 self.look(process, *seen)?;
-                // What is ready was fed; the machine tells at a tick.
+                // The prober only reports on a tick.
                 self.look(process, Seen::Tick)?;
             }
             Next::Fed(input) => self.feed(process - self.server_at, *input)?,
@@ -473,7 +473,7 @@ impl World {
         Ok(())
     }
 
-    /// Sees to it that the process is woken at its next deadline.
+    /// Schedules a wakeup for the process's next deadline.
     fn rewake(&mut self, process: usize) {
         let of = &self.processes[process];
         let Some(node) = &of.node else { return };
@@ -515,7 +515,7 @@ impl World {
         Ok(())
     }
 
-    /// A vantage's word comes to the loop of a server; while one of several still reads what stands, it waits in line.
+    /// Delivers a vantage's report to a server. One of several servers queues it until it has loaded.
     pub(crate) fn report(&mut self, server: usize, report: ReportIn) -> Result<()> {
         if self.several() && !self.servers[server].shell.loaded {
             self.servers[server].shell.early.push(report);
@@ -526,7 +526,7 @@ impl World {
         self.feed(server, Input::Report(report))
     }
 
-    /// A machine that stands still takes a connection all the same; one whose process is gone refuses it.
+    /// Simulates a direct TCP check. A paused process still accepts the connection; a dead one refuses it.
     fn confirm(&mut self, process: usize, to: SocketAddr, number: u64) {
         let Some(to) = self.by_address.get(&to).copied() else { return };
         let tries = QUESTION_TRIES.map(|after| after.0 * MILLI);
@@ -536,7 +536,7 @@ impl World {
         self.send(after, process, Next::Confirmed { number, reached });
     }
 
-    /// Tells a prober's machine something, and does what it then wants.
+    /// Feeds an event to a prober and performs its effects.
     fn look(&mut self, process: usize, seen: Seen) -> Result<()> {
         let started = self.mono(process);
         let Some(prober) = self.processes[process].prober.as_mut() else { return Ok(()) };
@@ -559,7 +559,7 @@ impl World {
                     let seen = Seen::Reference { list, index, started, reached: reached.is_some() };
                     self.send(reached.unwrap_or(limit), process, Next::Seen(Box::new(seen)));
                 }
-                // Names of a simulated fleet are not looked up: it is used with addresses.
+                // Simulated fleets use addresses, so names never resolve.
                 Want::Resolve { host } => {
                     self.send(MILLI, process, Next::Seen(Box::new(Seen::Resolved { host, addresses: Vec::new() })));
                 }
@@ -569,7 +569,7 @@ impl World {
         Ok(())
     }
 
-    /// After how long a probe ends, and how.
+    /// A probe's duration, result and connect time.
     fn probe(
         &mut self,
         process: usize,
@@ -582,7 +582,7 @@ impl World {
                 let way = self.network.exchange(process, endpoint.region, self.now);
                 (way, faults::backend(&self.faults, &self.fleet, target, asked))
             }
-            // As targets the providers' own APIs follow the endpoints.
+            // Provider APIs follow the endpoints in the target list.
             None => {
                 let provider = self.fleet.apis.get(target.at() - all).map(|a| a.provider);
                 let does = provider.map_or(Backend::Refuses, |p| faults::api(&self.faults, p));
@@ -605,7 +605,7 @@ impl World {
         (after, ended, opened)
     }
 
-    /// Hands something to the loop of a server, and does what that wants.
+    /// Feeds an input to a server's control loop and performs its effects.
     pub(crate) fn feed(&mut self, server: usize, input: Input) -> Result<()> {
         let now = self.server_now(server);
         for effect in self.servers[server].feed(input, now) {
@@ -661,16 +661,16 @@ impl World {
             }
             Effect::Stop { why } => self.watch.fault(self.now, &format!("the server stopped: {why}")),
             Effect::Lead { .. } | Effect::Beat { .. } | Effect::Follow => {
-                self.watch.fault(self.now, "the only server of its store asks who drives");
+                self.watch.fault(self.now, "a single server attempted leader election");
             }
-            // No edge of this cell tries a configuration.
+            // Simulated edges do not run canaries.
             Effect::Try(_) => {}
             Effect::Targets(_) | Effect::Acked { .. } | Effect::Detected { .. } | Effect::Answer { .. } => {}
         }
         Ok(())
     }
 
-    /// How long the only server's disk takes.
+    /// Write latency of a single server's disk.
     fn writes_in(&self) -> Nanos {
         let stalls = self.faults.iter().filter(|f| f.active && f.fault.what == What::StoreStall);
         stalls.map(|f| f.ends.saturating_sub(self.now)).max().unwrap_or(0) + WRITE
@@ -682,7 +682,7 @@ fn place(fleet: &Fleet, name: &str, of: &str) -> Result<RegionIx> {
     found.map(RegionIx::from).with_context(|| format!("spec.{of}: the fleet has no region `{name}`"))
 }
 
-/// Where the server stands, or each of several.
+/// The region of each server.
 pub(crate) fn server_places(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<RegionIx>> {
     let spec = &scenario.spec;
     if !spec.servers.is_empty() {
@@ -693,7 +693,7 @@ pub(crate) fn server_places(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<Re
     Ok(vec![alone.unwrap_or(RegionIx::from(outside))])
 }
 
-/// Where the members of the store stand that several servers share; none: there is one server, and its disk.
+/// The regions of the shared store's members. `None` for a single server with a local disk.
 fn members(scenario: &Scenario, fleet: &Fleet) -> Result<Option<Vec<RegionIx>>> {
     let spec = &scenario.spec;
     let named = if spec.members.is_empty() { &spec.servers } else { &spec.members };

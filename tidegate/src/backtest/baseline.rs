@@ -1,22 +1,22 @@
-//! The rules that people use instead. But for the static best, each is handed one tick at a time.
+//! Baseline policies to compare the controller with. All except static-best see one tick at a time.
 
 use crate::backtest::oracle::{Game, Hindsight, Hop, NEVER, Oracle, Route};
 use tidegate_domain::Millis;
 
-/// A rival.
+/// A baseline policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Baseline {
     /// Never moves.
     StaticHome,
-    /// Moves at once to what will have been cheapest in all, and stays.
+    /// Moves at once to the layout that is cheapest overall in hindsight, and stays.
     StaticBest,
     /// Always at the cheapest.
     Greedy,
-    /// Moves for a fifth less.
+    /// Moves for a saving of more than 20%.
     Greedy20,
-    /// The same, under minimum residency and freezes, as all that follow.
+    /// The same, subject to dwell time and freezes, like all that follow.
     Greedy20Dwell,
-    /// Moves if four hours at the prices of now pay for it.
+    /// Moves if four hours at current prices pay for the move.
     FourHour,
     /// Moves when another place would have saved the cost of the move; within the flap budget.
     RentOrBuy,
@@ -25,7 +25,7 @@ pub enum Baseline {
 }
 
 impl Baseline {
-    /// Every one.
+    /// All baselines.
     pub const ALL: [Self; 8] = [
         Self::StaticHome,
         Self::StaticBest,
@@ -52,7 +52,7 @@ impl Baseline {
         }
     }
 
-    /// Its moves.
+    /// The moves this baseline makes in `game`.
     #[must_use]
     pub fn route(self, game: &Game) -> Route {
         if self == Self::StaticBest {
@@ -65,7 +65,7 @@ impl Baseline {
     }
 }
 
-/// Where somebody stands, and where the rules let them go.
+/// A player's current layout, and the rules that restrict its moves.
 #[derive(Debug)]
 pub struct Walker<'a> {
     game: &'a Game,
@@ -74,14 +74,14 @@ pub struct Walker<'a> {
     ruled: bool,
     hops: Vec<Hop>,
     flaps: u32,
-    /// Ticks that were seen.
+    /// Number of ticks seen.
     seen: usize,
-    /// The layout.
+    /// The current layout.
     pub at: usize,
 }
 
 impl<'a> Walker<'a> {
-    /// At home, under all rules. The game's costs are not looked at.
+    /// Starts at the home layout, with all rules enforced. Does not read the game's costs.
     #[must_use]
     pub fn new(game: &'a Game) -> Self {
         Self {
@@ -94,7 +94,7 @@ impl<'a> Walker<'a> {
             at: game.home,
         }
     }
-    /// A tick begins; this comes before `may` and `go`.
+    /// Begins a tick. Call before `may` and `go`.
     pub fn see(&mut self, row: &[i128]) {
         self.optimum.iter_mut().for_each(|optimum| optimum.take(row));
         self.seen += 1;
@@ -103,7 +103,7 @@ impl<'a> Walker<'a> {
         let hop = Hop { tick: self.seen - 1, from: self.at, to };
         (hop, self.optimum.is_some() && self.game.is_flap(hop, self.hops.iter().rev().copied()))
     }
-    /// Whether residency, freezes and the flap budget allow it now.
+    /// Whether dwell time, freezes and the flap budget allow the move now.
     #[must_use]
     pub fn may(&self, to: usize) -> bool {
         let (hop, flap) = self.hop(to);
@@ -122,11 +122,11 @@ impl<'a> Walker<'a> {
     }
 }
 
-/// A baseline at play.
+/// A running baseline.
 #[derive(Debug)]
 pub struct Player<'a> {
     rule: Baseline,
-    /// Where it is.
+    /// Its current position.
     pub walker: Walker<'a>,
     /// By layout: the regret, or the work function.
     memory: Vec<i128>,
@@ -134,7 +134,7 @@ pub struct Player<'a> {
 }
 
 impl<'a> Player<'a> {
-    /// At home. The game's costs are not looked at, so the static best stays there.
+    /// Starts at the home layout. Does not read the game's costs, so static-best stays there.
     #[must_use]
     pub fn new(rule: Baseline, game: &'a Game) -> Self {
         let (mut walker, mut memory) = (Walker::new(game), vec![0; game.open.len()]);
@@ -147,7 +147,7 @@ impl<'a> Player<'a> {
         Self { rule, walker, memory, uniform: game.is_uniform() }
     }
 
-    /// Free of residency, freezes and the flap budget.
+    /// Removes the dwell time, freezes and flap budget.
     #[must_use]
     pub fn unruled(self) -> Self {
         Self { walker: Walker { optimum: None, ruled: false, ..self.walker }, ..self }

@@ -1,4 +1,4 @@
-//! One stretch of time that can be replayed: a fleet, and everything that feeds said meanwhile.
+//! A replayable period: a fleet, and all feed readings during it.
 
 use crate::backtest::seeded;
 use rand::seq::SliceRandom;
@@ -6,7 +6,7 @@ use serde::Serialize;
 use std::sync::{Arc, LazyLock};
 use tidegate_domain::{Economics, Fact, Fleet, Millis, Reading, RegionIx, Signal, Wall};
 
-/// Where the figures of a result come from.
+/// Provenance of a result's data.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Origin {
     /// The file. Cases of one file share their days, and are resampled together.
@@ -23,22 +23,22 @@ pub struct Origin {
     pub carbon: &'static str,
 }
 
-/// All that a replay needs but the policy.
+/// Everything a replay needs except the policy.
 #[derive(Debug, Clone)]
 pub struct Case {
     /// For reports.
     pub origin: Origin,
-    /// With economics.
+    /// The fleet. Must have `economics` set.
     pub fleet: Arc<Fleet>,
-    /// Of the first tick.
+    /// Time of the first tick.
     pub start: Wall,
-    /// How long; above zero.
+    /// Number of ticks; at least one.
     pub ticks: usize,
-    /// By `available_at`.
+    /// Sorted by `available_at`.
     pub readings: Vec<Reading>,
     /// Vantage × region.
     pub rtts: Vec<Vec<Millis>>,
-    /// What its report must say of it, in sentences.
+    /// Caveats that its report must include.
     pub caveats: Vec<String>,
 }
 
@@ -65,7 +65,7 @@ impl Case {
         Millis(self.economics().tick.0 * tick as u64)
     }
 
-    /// A figure that is known from this tick on. It never goes stale: an end would tell when the next one comes.
+    /// A reading available from this tick on. It never expires, because an expiry would reveal when the next one comes.
     #[must_use]
     pub fn reading(&self, tick: usize, region: RegionIx, signal: Signal) -> Reading {
         let (fact, at) =
@@ -73,7 +73,7 @@ impl Case {
         Reading { fact, at, available_at: at, fresh_until: Wall(i64::MAX) }
     }
 
-    /// The same up to `time`; what arrives later comes in another order.
+    /// A copy that is identical up to `time`, with later readings shuffled.
     #[must_use]
     pub fn shuffled_after(&self, time: Millis, seed: u64) -> Self {
         let mut other = self.clone();

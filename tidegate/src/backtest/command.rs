@@ -1,4 +1,4 @@
-//! `backtest`, `policy diff` and `policy test`: their arguments and exit codes. None needs a server.
+//! Arguments and exit codes of `backtest`, `policy diff` and `policy test`. None needs a server.
 
 use crate::args::Output;
 use crate::backtest::{Against, Error, Options, Policy, Traces};
@@ -14,16 +14,17 @@ const UNSAFE: u8 = 6;
 
 #[derive(Debug, Args)]
 struct Replayed {
-    /// A folder of traces, or of a server's readings (docs/backtest.md). Without it a month is generated.
+    /// Directory of traces or of a server's exported readings (docs/how-to/backtest.md). By default, a month of data is
+    /// generated.
     #[arg(long, value_name = "DIR")]
     traces: Option<PathBuf>,
-    /// Your own configuration, instead of made-up fleets.
+    /// Use this configuration directory instead of synthetic fleets.
     #[arg(long, value_name = "DIR")]
     fleet: Option<PathBuf>,
-    /// Spot is to be had where a trace counts so many machines.
+    /// Treat spot capacity as available where a trace has at least this many instances.
     #[arg(long, value_name = "MACHINES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     need: u32,
-    /// Of generated traces, synthetic prices and short lives.
+    /// Random seed for generated traces, synthetic prices and short lifetimes.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -32,26 +33,26 @@ struct Replayed {
 pub(crate) struct Backtest {
     #[command(flatten)]
     replayed: Replayed,
-    /// A Rego file or a folder of them. Without it: the fleet's own, or the shipped one.
+    /// A Rego file or directory. Defaults to the fleet's policy, or the built-in one.
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
-    /// Other Rego files, or of static-home, static-best, greedy, greedy-20, greedy-20-dwell, four-hour, rent-or-buy,
-    /// work-function; by commas. Without it: all of these.
+    /// Comma-separated baselines: Rego files, or static-home, static-best, greedy, greedy-20, greedy-20-dwell,
+    /// four-hour, rent-or-buy, work-function. Defaults to all built-in baselines.
     #[arg(long, value_name = "RIVAL", value_delimiter = ',', num_args = 1..)]
     against: Vec<String>,
-    /// Seven models of prices, and lives of 2 to 16 days: about ten times the work.
+    /// Run seven price models and lifetimes of 2 to 16 days. Takes about ten times as long.
     #[arg(long, conflicts_with = "fleet")]
     sweep: bool,
-    /// Also write one page with plots.
+    /// Also write an HTML report with plots.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct PolicyDiff {
-    /// A Rego file, a folder of them, or a configuration directory.
+    /// The old policy: a Rego file, a directory of them, or a configuration directory.
     old: PathBuf,
-    /// Likewise.
+    /// The new policy, in the same forms.
     new: PathBuf,
     #[command(flatten)]
     replayed: Replayed,
@@ -62,7 +63,7 @@ impl From<Error> for Failure {
         match &error {
             Error::Input { mend, .. } => Self::usage(error.to_string(), mend),
             Error::Policy(_) => {
-                Self::new(format!("TG-2004 {error}"), "mend the policy; `tidegate explain TG-2004`").with_code(DENIED)
+                Self::new(format!("TG-2004 {error}"), "fix the policy; see `tidegate explain TG-2004`").with_code(DENIED)
             }
         }
     }
@@ -83,10 +84,11 @@ pub(crate) fn backtest(out: Output, wish: &Backtest) -> Result<u8, Failure> {
     let named: Vec<Against> = wish.against.iter().map(|word| Against::named(word)).collect::<Result<_, _>>()?;
     let against = if named.is_empty() { Against::baselines() } else { named };
     let report = crate::backtest::backtest(&traces, &Options { sweep: wish.sweep, ..options }, &policy, &against)?;
-    // Before the text, whose reader may leave early; its failure is told after it, so that the work is not lost.
+    // Write the HTML first, because the reader of stdout may exit early. Report a failure only after the text, so that
+    // the results are not lost.
     let written = wish.html.iter().try_for_each(|file| {
         let unwritten =
-            |e| Failure::new(format!("{}: {e}", file.display()), "name a file that can be written with --html");
+            |e| Failure::new(format!("{}: {e}", file.display()), "pass a writable file to --html");
         std::fs::write(file, report.html(&[])).map_err(unwritten)
     });
     show(out, &report, |report| out_raw!("{report}"))?;
@@ -109,9 +111,9 @@ pub(crate) fn test(out: Output, path: &Path, run: &str) -> Result<u8, Failure> {
     tests.retain(|test| test.name.contains(run));
     if tests.is_empty() {
         let next = if run.is_empty() {
-            "write rules named test_… in NAME_test.rego beside NAME.rego"
+            "add rules named test_… to NAME_test.rego next to NAME.rego"
         } else {
-            "leave --run out"
+            "omit --run"
         };
         return Err(Failure::usage(format!("{}: no test to run", path.display()), next));
     }

@@ -1,4 +1,4 @@
-//! Two policies on the same days: what the new one permits more or less, and which decisions come out otherwise.
+//! Compares two policies on the same traces: which permissions widen or narrow, and which decisions differ.
 
 use crate::backtest::case::{Case, Origin};
 use crate::backtest::market::{Market, Subject};
@@ -14,35 +14,35 @@ use std::fmt;
 use tidegate_domain::{Fleet, Jurisdiction, Permitted, Region};
 use tidegate_planner::why::{sentence, shares_sentence};
 
-/// So many decisions the text shows; JSON has all.
+/// Number of decisions shown in the text output. The JSON has all of them.
 const SHOWN: usize = 20;
 
-/// An answer that changes.
+/// A permission that differs between the policies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Permission {
     /// `service/class`.
     pub class: String,
-    /// The receiver's, or `any other country`.
+    /// The destination country, or `any other country`.
     pub country: String,
-    /// Of moves.
+    /// Kinds of move affected.
     pub kinds: Vec<&'static str>,
     /// False: the configuration forbids it either way.
     pub effective: bool,
 }
 
-/// A moment at which one of the two moved, and after which they do not stand alike.
+/// A time at which either policy moved a class, leaving the two placements different.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Difference {
-    /// Of the case.
+    /// Provenance of the case.
     #[serde(flatten)]
     pub origin: Origin,
-    /// From its start.
+    /// Time since the start of the case.
     pub after_ms: u64,
     /// `service/class@group`.
     pub class: String,
-    /// Where it stands under the old policy.
+    /// Placement under the old policy.
     pub old: String,
-    /// And under the new.
+    /// Placement under the new policy.
     pub new: String,
     /// Which of them moved, and why.
     pub why: String,
@@ -51,29 +51,29 @@ pub struct Difference {
 /// What changes from one policy to another.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub struct Diff {
-    /// Of this JSON.
+    /// Version of this JSON format.
     pub api_version: &'static str,
     /// What was replayed.
     pub replayed: BTreeSet<String>,
     /// What was skipped, filled in, chosen or not known in the traces.
     pub notes: BTreeSet<String>,
-    /// There was no fleet: a rule that names a real service or class was not met.
+    /// No fleet was given, so rules that name a real service or class were not exercised.
     pub classes_made_up: bool,
-    /// The texts differ and made-up classes show nothing of it, which says nothing of real ones.
+    /// The policy texts differ but the synthetic classes show no difference, which proves nothing about real ones.
     pub inconclusive: bool,
     /// Allowed now, and not before.
     pub widened: Vec<Permission>,
-    /// The other way round.
+    /// Allowed before, and not now.
     pub narrowed: Vec<Permission>,
     /// Moments at which either placed or moved a class.
     pub decisions: usize,
     /// Those that differ, by case and time.
     pub differences: Vec<Difference>,
-    /// Dollars of all weighed classes, under the old and the new. What is not served costs nothing.
+    /// Cost in dollars of all cost-managed classes, under the old and new policy. Unserved traffic costs nothing.
     pub cost: [f64; 2],
-    /// The same of CO₂e.
+    /// Kilograms of CO₂e, likewise.
     pub carbon_kg: [f64; 2],
-    /// The same of minutes that were shed, not served or slow.
+    /// Minutes shed, unserved or slow, likewise.
     pub slo_minutes: [f64; 2],
 }
 
@@ -85,7 +85,7 @@ impl Diff {
     }
 }
 
-/// What a policy says of a class, a country and a kind of move.
+/// A policy's decision for a class, a country and a kind of move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Leave {
     Denied,
@@ -94,7 +94,7 @@ enum Leave {
 }
 type Leaves = BTreeMap<(String, Jurisdiction, &'static str), Leave>;
 
-/// One policy in one case, by names: the two may come with different fleets.
+/// Results of one policy in one case, keyed by name because the two policies may have different fleets.
 struct Side {
     origin: Origin,
     unplaced: Vec<String>,
@@ -104,10 +104,10 @@ struct Side {
     score: crate::backtest::score::Score,
 }
 
-/// Replays under both. Each has the fleet of the options, else that of its own configuration, else the other's.
+/// Replays the traces under both policies. Each uses the fleet from `options`, else its own, else the other's.
 ///
 /// # Errors
-/// A fleet does not fit the traces, or a policy fails on a question.
+/// A fleet does not fit the traces, or a policy evaluation fails.
 pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> Result<Diff, Error> {
     let with = |own: &Policy, other: &Policy| Options {
         fleet: [&options.fleet, &own.fleet, &other.fleet].into_iter().find_map(Clone::clone),
@@ -150,7 +150,8 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
     Ok(diff)
 }
 
-/// Whom to ask about, and the one among them that nobody names: only it tells a list of countries from no list.
+/// The countries to evaluate, and among them one that nothing names. Only that one distinguishes a list of countries
+/// from no restriction.
 fn countries<'a>(
     policies: [&Policy; 2],
     fleets: impl Iterator<Item = &'a Fleet>,
@@ -199,7 +200,8 @@ fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Res
     })
 }
 
-/// For these countries too where the fleet has no region yet: leave that is given today is used when one is added.
+/// Evaluates permissions, including for countries where the fleet has no region yet: a permission granted today applies
+/// once one is added.
 fn leaves(fleet: &Fleet, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Leaves, Error> {
     let mut wider = fleet.clone();
     let serving = || fleet.regions.iter().filter(|r| !r.vantage_only);
@@ -207,7 +209,7 @@ fn leaves(fleet: &Fleet, policy: &Policy, countries: &BTreeSet<Jurisdiction>) ->
     wider
         .regions
         .extend(absent.filter_map(|country| Some(Region { jurisdiction: *country, ..serving().next()?.clone() })));
-    // Compiled anew: an answer that was kept is not logged again.
+    // Recompile, because cached decisions are not logged again.
     let answers = Policy::of(&policy.name, policy.texts.clone())?.ask(&wider)?.decisions;
     let allowed = answers.into_iter().filter(|d| d.answer.allow || d.widening_refused);
     Ok(allowed

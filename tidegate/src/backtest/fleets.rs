@@ -1,4 +1,4 @@
-//! Made-up fleets for traces that come without one: a machine for each service, room for all, and moves in one step.
+//! Synthetic fleets for traces that come without one: one instance per service, ample capacity, and single-step moves.
 
 use crate::backtest::money;
 use tidegate_domain::{
@@ -7,15 +7,15 @@ use tidegate_domain::{
     Tier, Vantage, Workload,
 };
 
-/// Dollars of a machine-hour on demand.
+/// On-demand price of an instance-hour, in dollars.
 pub const ON_DEMAND: f64 = 3.06;
-/// What spot costs of that.
+/// Spot price as a fraction of on-demand.
 pub const SPOT: f64 = 0.3;
-/// Dollars of a move: a rule that is good at one of them only is not good.
+/// Migration costs in dollars. A good rule must do well across all of them.
 pub const MIGRATIONS: [f64; 5] = [0.1, 0.5, 2.0, 8.0, 24.0];
-/// What a machine carries, and a service asks for.
+/// Capacity of one instance, and demand of one service.
 const LOAD: MilliRps = MilliRps(100_000);
-/// How names of regions begin, and where these lie.
+/// Region name prefixes by country.
 const COUNTRIES: &[(&str, &[&str])] = &[
     ("US", &["us-", "eastus", "westus", "centralus", "northcentralus", "southcentralus", "westcentralus"]),
     ("CA", &["ca-central-1", "ca-west-1", "northamerica-northeast", "canada"]),
@@ -52,14 +52,14 @@ const COUNTRIES: &[(&str, &[&str])] = &[
     ("AU", &["ap-southeast-2", "ap-southeast-4", "australia"]),
 ];
 
-/// The name that is nearest to any text.
+/// Converts any text to the closest valid name.
 pub(crate) fn name(text: &str) -> Name {
     let plain: String =
         text.chars().take(56).map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' }).collect();
     Name::new(plain.trim_matches('-')).unwrap_or_else(|_| name("site"))
 }
 
-/// Of a zone like `US-CAL-CISO`; `ZZ` where it names none.
+/// The country of a zone such as `US-CAL-CISO`, or `ZZ` if it names none.
 pub(crate) fn country(zone: &str) -> Jurisdiction {
     Jurisdiction::new(zone.split('-').next().unwrap_or_default()).unwrap_or_else(|_| country("ZZ"))
 }
@@ -75,7 +75,7 @@ pub fn site(provider: &str, region: &str) -> (RegionName, Jurisdiction) {
     (RegionName { provider: name(provider), region: name(region) }, country(known.map_or("ZZ", |found| found.0)))
 }
 
-/// A note for each site that a rule about its real country would miss.
+/// A note for each site whose country is unknown, since rules about its real country would not apply.
 pub(crate) fn unplaced(fleet: &Fleet) -> impl Iterator<Item = String> {
     let unknown = fleet.regions.iter().filter(|r| !r.vantage_only && r.jurisdiction.as_str() == "ZZ");
     unknown.map(|r| format!("The country of {} is not known: the policy is asked about ZZ.", r.name))
@@ -109,7 +109,7 @@ pub fn made_up(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: &[
             zone: None,
             capacity: MilliRps(if vantage_only { 0 } else { 10 * LOAD.0 * migrations.len() as u64 }),
             safe_utilisation: Bps::clamped(8_000),
-            // The first plan is made before any price is known, by this.
+            // This places the first plan, which is made before any price is known.
             cost_per_million: money(if at == home { 1.0 } else { 2.0 + at as f64 }),
             vantage_only,
         });
@@ -160,7 +160,7 @@ fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
     });
 }
 
-/// Spot machines of a kilowatt everywhere, and no other cost.
+/// One-kilowatt spot instances everywhere, and no other costs.
 pub(crate) fn made_up_economics(fleet: &Fleet, tick: Millis) -> Economics {
     let pool = |at: usize| Pool {
         region: at.into(),

@@ -1,4 +1,4 @@
-//! Traces for who has none. They have the shape of real ones, and prove nothing of any cloud.
+//! Generates synthetic traces for users who have none. They resemble real ones but prove nothing about any cloud.
 
 use crate::backtest::seeded;
 use crate::backtest::traces::{Availability, Grid, Traces};
@@ -14,7 +14,8 @@ impl Traces {
 }
 
 impl Availability {
-    /// Spells with and without machines whose lengths have a heavy tail (Lomax): the older one is, the longer it lasts.
+    /// Alternating periods with and without instances. Their lengths are heavy-tailed (Lomax), so the longer one has
+    /// lasted, the longer it is expected to continue.
     #[must_use]
     pub fn generated(seed: u64, sites: usize, days: u64, tick: Millis) -> Self {
         let mut rng = seeded(seed);
@@ -36,7 +37,7 @@ impl Availability {
 }
 
 impl Grid {
-    /// Two months of days and of weather around a mean that the zone's name chooses.
+    /// Two months of daily cycles and weather noise around a mean derived from the zone's name.
     pub(crate) fn generated(zone: &str) -> Self {
         let mut rng = seeded(zone.bytes().fold(0, |seed: u64, byte| seed.rotate_left(8) ^ u64::from(byte)));
         let (mean, noon, mut weather) = (rng.random_range(50e3..450e3), rng.random_range(0.0..24.0), 0.0_f64);

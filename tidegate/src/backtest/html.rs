@@ -1,4 +1,4 @@
-//! A report as one page that needs nothing else: no script, no font, no request.
+//! Renders a report as a self-contained HTML page, without scripts, fonts or external requests.
 
 use crate::backtest::plots;
 use crate::backtest::study::{PRODUCT, Report, Study};
@@ -24,7 +24,7 @@ impl Report {
     }
 }
 
-/// For text between tags: no name is ever put into an attribute.
+/// Escapes element content only. Names never go into attributes.
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
@@ -79,21 +79,21 @@ fn study(study: &Study) -> String {
     });
     let legend = legend.collect::<Vec<_>>().concat();
     let caption = format!("{}. Blue: Tidegate. Dark: the optimum. Shaded: no spot machines.", picture.caption);
-    let timeline = figure("Where the load stood", &caption, &plots::timeline(picture, *colour));
+    let timeline = figure("Where the load ran", &caption, &plots::timeline(picture, *colour));
     let ringed = "Ringed: on the Pareto front of dollars, carbon and SLO minutes.";
     let plots = [
         figure(
-            "Who comes how close",
+            "Distance from the optimum",
             "Dot: the mean, in its 95 % interval. Cross: the worst. Hollow: disqualified.",
             &plots::ranking(rows),
         ),
-        figure("Cheap moves and dear ones", "The mean at each cost of a move.", &plots::by_migration(rows)),
-        figure("Money and carbon", ringed, &plots::front(rows, "kg CO2e", |row| row.total.carbon_kg)),
+        figure("By migration cost", "The mean at each cost of a move.", &plots::by_migration(rows)),
+        figure("Cost and carbon", ringed, &plots::front(rows, "kg CO2e", |row| row.total.carbon_kg)),
         if coloured.iter().any(|(row, _)| row.total.slo_minutes > 0.0) {
-            figure("Money and slow answers", ringed, &plots::front(rows, "SLO minutes", |row| row.total.slo_minutes))
+            figure("Cost and slow responses", ringed, &plots::front(rows, "SLO minutes", |row| row.total.slo_minutes))
         } else {
             figure(
-                "Money and unrest",
+                "Cost and number of moves",
                 ringed,
                 &plots::front(rows, "economic moves", |row| f64::from(row.total.economic_moves)),
             )

@@ -1,4 +1,4 @@
-//! What everything costs in every tick, by the kernel's own terms: as it was known then, and as it turned out.
+//! Costs in every tick, using the planner's own cost terms, either as known at the time or as they turned out.
 
 use crate::backtest::case::Case;
 use crate::backtest::dollars;
@@ -10,7 +10,7 @@ use tidegate_domain::{
 };
 use tidegate_planner::weigh::{Costing, Price, believe};
 
-/// Values, each from a tick on; the first from 0.
+/// A step function: each value applies from its tick on, and the first from tick 0.
 pub(crate) type Changes<T> = Vec<(usize, T)>;
 
 pub(crate) fn index<T>(changes: &Changes<T>, tick: usize) -> usize {
@@ -25,16 +25,17 @@ fn note<T: PartialEq>(changes: &mut Changes<T>, tick: usize, value: T) {
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Market {
-    /// By region; none: it has no pool.
+    /// By region. `None` if the region has no pool.
     pub(crate) prices: Vec<Changes<Option<Price>>>,
-    /// Ticks, of all pools together, in which a figure was stale or missing.
+    /// Total ticks, across all pools, in which a value was stale or missing.
     stale: usize,
-    /// What was read, where anything was.
+    /// Demand readings, for the splits that have any.
     demand: BTreeMap<(ClassIx, GroupIx), Changes<MilliRps>>,
 }
 
 impl Market {
-    /// With every reading counting from the moment that `from` gives. A figure stands until the next, however stale.
+    /// Builds the market with each reading effective from the time that `from` returns. A value applies until the next
+    /// one, however stale.
     pub(crate) fn of(case: &Case, from: fn(&Reading) -> Wall) -> Self {
         let (fleet, economics, regions) = (&*case.fleet, case.economics(), case.fleet.regions.len());
         let classes: BTreeMap<String, ClassIx> =
@@ -49,7 +50,7 @@ impl Market {
             let now = case.start + case.time(tick);
             while let Some(reading) = readings.next_if(|r| from(r) <= now) {
                 match &reading.fact {
-                    // What the controller does not believe is billed to nobody; the replay counts it.
+                    // Readings that the controller rejects are not billed; the replay counts them.
                     Fact::Region(..) => {
                         drop(reading.clone().arrive(reading.available_at).map(|r| believe(fleet, &mut quotes, &r)))
                     }
@@ -69,7 +70,8 @@ impl Market {
             for (at, changes) in market.prices.iter_mut().enumerate() {
                 let price = economics.pool(at.into()).map(|pool| Price::of(economics, pool, &quotes[at]));
                 market.stale += usize::from(price.is_some_and(|p| p.until <= now));
-                // As in the kernel: single machines go every day, and the pool is on demand only while most of them do.
+                // As in the planner: single instances are evicted daily, so the pool counts as on-demand only while
+                // most have a notice.
                 let noticed = evicting.range((at, 0)..(at + 1, 0)).count();
                 let gone = noticed > 0 && 2 * noticed > fleet.endpoints.iter().filter(|e| e.region.at() == at).count();
                 note(changes, tick, price.map(|p| Price { available: p.available && !gone, until: Wall(0), ..p }));
@@ -82,16 +84,16 @@ impl Market {
         market
     }
 
-    /// Says for how much of the time the contest was unequal, if for any.
+    /// A caveat giving the share of time in which stale data made the comparison unequal, if any.
     pub(crate) fn staleness(&self, case: &Case) -> Option<String> {
         (self.stale > 0).then(|| {
 let share = 100.0 * self.stale as f64 / (case.ticks * case.economics().pools.len()) as f64;
-format!("Figures were stale or missing for {share:.1} % of the pools' time: rivals move on those, Tidegate may not.")
+format!("Prices were stale or missing for {share:.1} % of the pools' time: baselines move on stale prices, Tidegate may not.")
 })
     }
 }
 
-/// One tick of a whole subject in one region.
+/// Cost of one tick with the whole unit in one region.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rate {
     pub(crate) cost: PicoDollars,
@@ -100,19 +102,19 @@ pub(crate) struct Rate {
     pub(crate) kilograms: f64,
 }
 
-/// What moves as one: a split, or all splits of a class that has one site.
+/// Traffic that moves together: one split, or all splits of a single-site class.
 #[derive(Debug)]
 pub(crate) struct Subject<'a> {
     pub(crate) case: &'a Case,
     pub(crate) groups: Vec<GroupIx>,
-    /// At the mean demand: a move costs the same whenever it is made, for everybody.
+    /// Uses the mean demand, so a move costs the same at any time and for every player.
     pub(crate) costing: Costing<'a>,
     /// By group of the fleet: the mean demand of the class.
     loads: Vec<u64>,
 }
 
 impl<'a> Subject<'a> {
-    /// Those with any demand.
+    /// All units that have demand.
     pub(crate) fn all(case: &'a Case, market: &Market) -> Vec<Self> {
         let (fleet, economics, mut all) = (&*case.fleet, case.economics(), Vec::new());
         for workload in &economics.workloads {
@@ -147,7 +149,7 @@ impl<'a> Subject<'a> {
         self.groups.iter().rev().copied().max_by_key(|g| self.loads[g.at()]).unwrap_or(self.groups[0])
     }
 
-    /// As probers tell it, in the mean over its requests.
+    /// Round-trip time as probers report it, averaged over the unit's requests.
     pub(crate) fn rtt(&self, region: RegionIx) -> Option<Millis> {
         let of = |group: &GroupIx| {
             let near = tidegate_planner::health::near(&self.case.fleet, *group);
@@ -188,7 +190,7 @@ impl<'a> Subject<'a> {
         market.prices.iter().enumerate().map(of).collect()
     }
 
-    /// Its splits' paths as one.
+    /// Merges the paths of the unit's splits into one.
     pub(crate) fn path(&self, replay: &Replay) -> Vec<Step> {
         let of = |g: &GroupIx| Some((replay.paths.get(&(self.class(), *g))?, self.loads[g.at()]));
         let paths: Vec<(&Vec<Step>, u64)> = self.groups.iter().filter_map(of).collect();

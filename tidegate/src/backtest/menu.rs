@@ -1,5 +1,6 @@
-//! What rivals and oracles choose from: every region that can carry alone, and the cheapest mix of every moment where limits
-//! ask for one. Each subject has the fleet's capacity to itself here, which favours them.
+//! The layouts that baselines and oracles choose from: every region that can carry the load alone, plus the cheapest
+//! mix at each moment if limits require one. Each unit gets the fleet's whole capacity here, which favours baselines
+//! and oracles.
 
 use crate::backtest::market::{Changes, Rate, Subject, index};
 use crate::backtest::oracle::{Game, Route};
@@ -7,16 +8,16 @@ use crate::backtest::replay::Step;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Bps, Mask, MoveKind, Term, Terms, Weight};
 
-/// Of the mixes, those that are the cheapest most often.
+/// Maximum mixes kept: those that are cheapest most often.
 const MIXES_MAX: usize = 24;
 
-/// What `to` has more than `from`.
+/// The share that each region gains going from `from` to `to`.
 pub(crate) fn gains<'a>(from: &'a [Weight], to: &'a [Weight]) -> impl Iterator<Item = Weight> + 'a {
     let had = |w: &Weight| from.iter().find(|f| f.region == w.region).map_or(Bps::ZERO, |f| f.share);
     to.iter().map(move |w| Weight { share: w.share.saturating_sub(had(w)), ..*w }).filter(|w| w.share > Bps::ZERO)
 }
 
-/// What each region loses goes to those that gain, in proportion.
+/// Cost of a move. Each region's loss is distributed proportionally over the regions that gain.
 pub(crate) fn moving(subject: &Subject, from: &[Weight], to: &[Weight]) -> Terms {
     let (mut sum, moved) = (Terms::default(), gains(from, to).map(|w| u64::from(w.share.get())).sum());
     for (lost, won) in gains(to, from).flat_map(|lost| gains(from, to).map(move |won| (lost, won))) {
@@ -28,7 +29,7 @@ pub(crate) fn moving(subject: &Subject, from: &[Weight], to: &[Weight]) -> Terms
     sum
 }
 
-/// The subject's choices at these rates. Those that residency forbids are there too, and not `open`.
+/// Builds the unit's game at these rates. Layouts that residency forbids are included, but not `open`.
 pub(crate) fn game(subject: &Subject, rates: &[Changes<Rate>], mask: &Mask, home: &[Weight]) -> Game {
     let (case, fleet, class) = (subject.case, &subject.case.fleet, subject.class());
     let may = |r: usize| {
@@ -90,7 +91,7 @@ fn layouts(subject: &Subject, rates: &[Changes<Rate>], may: impl Fn(usize) -> bo
         weights.sort();
         (left == 0).then_some(weights)
     };
-    // A provider's share binds where the others can carry the rest.
+    // A provider's share cap applies only if the other providers can carry the rest.
     let most =
         Some(u64::from(class.provider_share_max.get())).filter(|most| !w.one_site && fill(&order, *most).is_some());
     let (most, nearest) = (most.unwrap_or(10_000), order.iter().map(|r| ring(*r)).min());
@@ -109,7 +110,7 @@ fn layouts(subject: &Subject, rates: &[Changes<Rate>], may: impl Fn(usize) -> bo
     mixes.into_iter().take(MIXES_MAX).map(|(mix, _)| mix).chain(alone.into_iter().flatten()).collect()
 }
 
-/// As if it had been published.
+/// Converts a route to steps, as if it had been published.
 pub(crate) fn path(game: &Game, route: &Route) -> Vec<Step> {
     let step = |(tick, k): &(usize, usize)| Step {
         at: game.time(*tick),

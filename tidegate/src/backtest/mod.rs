@@ -1,7 +1,8 @@
-//! Any month under any policy: the controller that ships, in virtual time, beside simpler rules and the best in hindsight.
+//! Backtesting: replays traces through the real controller in virtual time, under any policy, and compares it with
+//! baseline policies and the hindsight optimum (`docs/how-to/backtest.md`).
 //!
-//! Owns traces, rivals, oracles, the bill and its reports (`docs/backtest.md`). Refuses to decide for the product, and to
-//! believe its books: what it paid and how it moved is counted here, from the plans that it published.
+//! This crate makes no decisions for the controller and does not trust its cost state. Costs and moves are computed
+//! here from the plans it published.
 
 pub mod baseline;
 pub mod case;
@@ -33,10 +34,10 @@ use tidegate_domain::{Millis, PicoDollars};
 
 /// Twenty-four hours.
 pub const DAY: Millis = Millis(24 * Millis::HOUR.0);
-/// Of the JSON that is written here.
+/// Version of the JSON output.
 const FORMAT: &str = "tidegate-backtest/v1";
 
-/// Why there is no result. Nothing was changed; trying again helps only after the mend.
+/// Backtest error. Nothing was changed, and retrying helps only after fixing the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A trace, a fleet or a name is wrong.
@@ -46,7 +47,7 @@ pub enum Error {
         place: String,
         /// What is wrong there.
         what: String,
-        /// What to do.
+        /// How to fix it.
         mend: String,
     },
     /// A policy does not compile, or fails to answer.
@@ -58,14 +59,14 @@ fn wrong(place: impl std::fmt::Display, what: impl std::fmt::Display, mend: &str
     Error::Input { place: place.to_string(), what: what.to_string(), mend: mend.to_owned() }
 }
 
-/// Of two in the middle, the lower.
+/// The median; for an even count, the lower of the two middle values.
 fn median<T: Ord + Copy>(values: impl IntoIterator<Item = T>) -> Option<T> {
     let mut all: Vec<T> = values.into_iter().collect();
     all.sort_unstable();
     all.get(all.len().checked_sub(1)? / 2).copied()
 }
 
-/// So many dollars, to a billionth of one.
+/// Converts dollars to `PicoDollars`, rounded to a billionth of a dollar.
 #[must_use]
 pub fn money(dollars: f64) -> PicoDollars {
     PicoDollars((dollars * 1e9).round() as i128).part(1_000, 1)
@@ -77,7 +78,7 @@ pub fn dollars(amount: PicoDollars) -> f64 {
     i64::try_from(amount.0).map_or_else(|_| amount.0 as f64, |small| small as f64) / 1e12
 }
 
-/// Chance that is the same on every machine, and in every version of `rand`.
+/// A random generator that gives the same sequence on every platform and `rand` version.
 #[must_use]
 pub fn seeded(seed: u64) -> impl rand::Rng {
     <rand::rngs::Xoshiro256PlusPlus as rand::SeedableRng>::seed_from_u64(seed)

@@ -1,41 +1,42 @@
-//! The best in hindsight, by dynamic programming in integers. It shares no code with the kernel's own optimum.
+//! The hindsight optimum, by dynamic programming in integers. It shares no code with the planner's own optimum.
 //!
-//! In each tick all costs are seen, then a move may be made, then the tick is paid. A tie stays; of equals the first counts.
+//! In each tick, all costs are revealed, then a move may be made, then the tick is paid for. On a tie it stays put;
+//! among equal moves the first wins.
 
 use crate::backtest::menu::gains;
 use std::ops::Range;
 use tidegate_domain::{Bps, Millis, Weight};
 use tidegate_planner::weigh::FLAP_WINDOW;
 
-/// Of what cannot be reached.
+/// Cost of an unreachable state.
 pub(crate) const NEVER: i128 = 1 << 120;
 
 /// Moves: in which tick, to which layout.
 pub type Route = Vec<(usize, usize)>;
 
-/// A task system. Money is in pico-dollars.
+/// A task system. Costs are in pico-dollars.
 #[derive(Debug, Clone)]
 pub struct Game {
-    /// Above zero.
+    /// Tick length; must be positive.
     pub tick: Millis,
     /// The states.
     pub layouts: Vec<Vec<Weight>>,
-    /// Where everybody begins.
+    /// The layout in which every player starts.
     pub home: usize,
-    /// By layout: money may move there.
+    /// By layout: whether an economic move may go there.
     pub open: Vec<bool>,
-    /// From × to.
+    /// Cost of a move, from × to.
     pub moves: Vec<Vec<i128>>,
-    /// Between two moves, for who keeps the rules.
+    /// Minimum time between two moves, for players that follow the rules.
     pub residency: Millis,
-    /// When these do not move, from the start.
+    /// Freeze windows, relative to the start, in which those players do not move.
     pub frozen: Vec<Range<Millis>>,
-    /// Tick × layout.
+    /// Running cost, tick × layout.
     pub costs: Vec<i128>,
 }
 
 impl Game {
-    /// Sites that are all open and equally far apart, without any tick yet; the residency is 30 minutes.
+    /// A game with no ticks yet, in which all sites are open and all moves cost the same. The dwell time is 30 minutes.
     #[must_use]
     pub fn uniform(sites: usize, migration: i128, tick: Millis) -> Self {
         Self {
@@ -53,7 +54,7 @@ impl Game {
     pub fn rows(&self) -> impl Iterator<Item = &[i128]> {
         self.costs.chunks(self.layouts.len())
     }
-    /// Running and moving.
+    /// Total running and migration cost of a route.
     #[must_use]
     pub fn cost(&self, route: &Route) -> i128 {
         let (mut at, mut sum, mut moves) = (self.home, 0, route.iter().peekable());
@@ -91,12 +92,13 @@ pub(crate) struct Hop {
     pub(crate) to: usize,
 }
 
-/// Who knows the future.
+/// A player that knows the future.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Oracle {
-    /// Where the product may be, at its costs of moving, as often as it likes. Ratios are to this one.
+    /// Has the controller's permitted locations and migration costs, but may move at any time. Ratios are relative to
+    /// this one.
     Optimum,
-    /// Under minimum residency and freezes too.
+    /// Also subject to dwell time and freezes.
     SameRules,
     /// As the optimum, if moves cost nothing.
     FreeMoves,
@@ -105,7 +107,7 @@ pub enum Oracle {
 }
 
 impl Oracle {
-    /// Every one.
+    /// All oracles.
     pub const ALL: [Self; 4] = [Self::Optimum, Self::SameRules, Self::FreeMoves, Self::NoCompliance];
 
     /// For reports.
@@ -119,12 +121,12 @@ impl Oracle {
         }
     }
 
-    /// Its moves.
+    /// The moves this oracle makes in `game`.
     #[must_use]
     pub fn route(self, game: &Game) -> Route {
         let mut table = Hindsight::new(game, self);
         game.rows().for_each(|row| table.take(row));
-        // The last stay may be cut short by the end: ticks that cost nothing see it out.
+        // The last stay may be cut short by the end, so pad with zero-cost ticks.
         let nothing = vec![0; game.layouts.len()];
         (1..table.held.len()).for_each(|_| table.take(&nothing));
         let mut route: Route = table.hops(table.last[table.least()]).map(|hop| (hop.tick, hop.to)).collect();
@@ -141,7 +143,8 @@ struct Link {
     flaps: u32,
 }
 
-/// The cheapest way to be in each layout by now and free to leave. It has seen the past only, so rivals may ask it too.
+/// The cheapest way to be in each layout so far and free to leave. It uses only the past, so baselines may query it
+/// too.
 #[derive(Debug)]
 pub(crate) struct Hindsight<'a> {
     game: &'a Game,
@@ -149,12 +152,12 @@ pub(crate) struct Hindsight<'a> {
     uniform: bool,
     tick: usize,
     best: Vec<i128>,
-    /// By layout: the last move of that way, in `links`.
+    /// By layout: the last move of that path, as an index into `links`.
     last: Vec<Option<usize>>,
     links: Vec<Link>,
-    /// By layout: all its ticks so far.
+    /// By layout: cumulative running cost.
     sums: Vec<i128>,
-    /// A ring by tick: moves whose residency still runs, each with its cost less `sums` of then.
+    /// Ring buffer by tick: moves still within their dwell time, each with its cost minus `sums` at that time.
     held: Vec<Vec<(i128, Hop, Option<usize>)>>,
 }
 
@@ -213,7 +216,7 @@ impl<'a> Hindsight<'a> {
         }
     }
 
-    /// So often the optimum will have flapped at least, whatever comes.
+    /// Lower bound on the optimum's flap count, whatever the future holds.
     pub(crate) fn flaps(&self) -> u32 {
         let reached = self.last.iter().zip(&self.best).filter(|(_, best)| **best < NEVER);
         reached.map(|(last, _)| last.map_or(0, |at| self.links[at].flaps)).min().unwrap_or_default()

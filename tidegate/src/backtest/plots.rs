@@ -12,7 +12,7 @@ use tidegate_domain::Millis;
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 type Drawn<T> = Result<T, DrawingAreaErrorKind<std::io::Error>>;
-/// Its title, its range, about how many marks, and their words.
+/// Title, range, approximate number of ticks, and label formatter.
 type Axis<'a> = (&'a str, Range<f64>, usize, &'a dyn Fn(&f64) -> String);
 
 const INK: RGBColor = RGBColor(0x33, 0x41, 0x55);
@@ -20,7 +20,7 @@ const FAINT: RGBColor = RGBColor(0xe6, 0xea, 0xf0);
 const COLOURS: [u32; 9] = [0x0b63ce, 0x8a8f98, 0x8c6d46, 0xc62839, 0xee7733, 0xc9a400, 0xb04fb0, 0x2a9d55, 0x22b2c4];
 const HALF: (u32, u32) = (560, 330);
 
-/// The rows that are drawn, each with its colour: all but the oracles, and those that have no ratio.
+/// The rows to draw, each with its colour. Excludes oracles and rows without a ratio.
 pub(crate) fn coloured(rows: &[Row]) -> Vec<(&Row, RGBColor)> {
     let colours = COLOURS.into_iter().cycle().map(u32::to_be_bytes).map(|[_, r, g, b]| RGBColor(r, g, b));
     rows[..rows.len().saturating_sub(Oracle::ALL.len())]
@@ -55,12 +55,12 @@ fn around(values: impl Iterator<Item = f64>) -> Range<f64> {
     low - room..high + room
 }
 
-/// The name that stands at a whole number.
+/// The label at an integer position.
 fn nth(names: &[String], at: f64) -> String {
     names.get(at.abs().round() as usize).filter(|_| (at - at.round()).abs() < 1e-6).cloned().unwrap_or_default()
 }
 
-/// Powers of ten of the per cent above the optimum; a tenth of one at least.
+/// Log10 of the percentage above the optimum, with a floor of 0.1%.
 fn excess(ratio: f64) -> f64 {
     ((ratio - 1.0) * 100.0).max(0.1).log10()
 }
@@ -119,7 +119,7 @@ pub(crate) fn by_migration(rows: &[Row]) -> String {
     })
 }
 
-/// Billed dollars against another figure, of the contestants that kept the rules.
+/// Billed dollars against another metric, for the players that followed the rules.
 pub(crate) fn front(rows: &[Row], title: &str, figure: fn(&Row) -> f64) -> String {
     let mut rows = coloured(rows);
     rows.retain(|(row, _)| row.role == Role::Product || (row.role == Role::Rival && !row.disqualified));

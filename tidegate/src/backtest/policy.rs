@@ -15,7 +15,7 @@ type Texts = Vec<(String, String)>;
 pub struct Policy {
     /// For reports.
     pub name: String,
-    /// That of the configuration which it came with.
+    /// The fleet of the configuration that the policy came from, if any.
     pub fleet: Option<Fleet>,
     pub(crate) bundle: Arc<Bundle>,
     pub(crate) texts: Texts,
@@ -23,7 +23,7 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Of Rego texts, given as (path, text).
+    /// Compiles Rego sources, given as (path, text).
     ///
     /// # Errors
     /// They do not compile.
@@ -32,7 +32,7 @@ impl Policy {
         Ok(Self { name: name.to_owned(), fleet: None, bundle: Arc::new(bundle), texts, tests: Vec::new() })
     }
 
-    /// The one that a fleet has which names none.
+    /// The default policy, used by a fleet that names none.
     ///
     /// # Errors
     /// As [`Self::of`].
@@ -40,10 +40,11 @@ impl Policy {
         Self::of("the shipped policy", vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())])
     }
 
-    /// `X.rego` and `X_test.rego`, by the name of either; all such files in and below a folder; or a configuration directory.
+    /// Reads `X.rego` and `X_test.rego` (given either name), all such files under a folder, or a configuration
+    /// directory.
     ///
     /// # Errors
-    /// It cannot be read, is a faulty configuration, or does not compile.
+    /// The path cannot be read, is an invalid configuration, or does not compile.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let name = path.display().to_string();
         let unread =
@@ -53,11 +54,11 @@ impl Policy {
         if path.is_dir() {
             files = below(path, &mut BTreeSet::new())?;
             let (yaml, rego) = (|f: &PathBuf| ends(f, ".yaml") || ends(f, ".yml"), |f: &PathBuf| ends(f, ".rego"));
-            // What stands highest tells which it is: a configuration keeps its Rego beside or below its documents.
+            // The shallowest file decides which it is: a configuration keeps its Rego beside or below its YAML.
             let highest = files.iter().filter(|f| yaml(f) || rego(f)).min_by_key(|f| (f.components().count(), rego(f)));
             if highest.is_none_or(yaml) {
                 let loaded =
-                    tidegate_config::load_dir(path).map_err(|faults| wrong(&name, faults, "mend the configuration"))?;
+                    tidegate_config::load_dir(path).map_err(|faults| wrong(&name, faults, "fix the configuration"))?;
                 return Ok(Self {
                     fleet: Some(loaded.fleet),
                     tests: loaded.policy_tests,
@@ -88,10 +89,11 @@ impl Policy {
         run_tests(&self.bundle, &self.tests).map_err(|e| Error::Policy(format!("{}: {e}", self.name)))
     }
 
-    /// Its answers for a fleet. They are kept by the question's hash: `decisions` has only those that were evaluated now.
+    /// Evaluates the policy for a fleet. Results are cached by input hash, so `decisions` holds only those evaluated by
+    /// this call.
     ///
     /// # Errors
-    /// It fails on a question: a server would refuse it too.
+    /// An evaluation fails. A server would reject the policy too.
     pub fn ask(&self, fleet: &Fleet) -> Result<MaskOutcome, Error> {
         let outcome = self.bundle.mask(fleet, None);
         match outcome.faults.first() {
@@ -103,7 +105,7 @@ impl Policy {
     }
 }
 
-/// Files in and below a folder, but for hidden ones. `seen` keeps links from leading in a circle.
+/// All non-hidden files under a folder. `seen` prevents symlink loops.
 fn below(folder: &Path, seen: &mut BTreeSet<PathBuf>) -> Result<Vec<PathBuf>, Error> {
     let unread = |e| wrong(folder.display(), e, "make it readable");
     let mut files = Vec::new();

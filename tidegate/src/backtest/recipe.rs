@@ -1,4 +1,4 @@
-//! From traces to cases: which sites together, which days, and which prices where the traces have none.
+//! Builds cases from traces: which sites and days to combine, and synthetic prices where the traces have none.
 
 use crate::backtest::case::{Case, Origin};
 use crate::backtest::fleets::{self, MIGRATIONS, SPOT};
@@ -9,23 +9,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use tidegate_domain::{Bps, CarbonMethod, Fact, Fleet, Millis, Pool, RegionName, Signal, Workload};
 
-/// Days of the short lives of a sweep, in turn.
+/// Lengths in days of a sweep's short runs, used in rotation.
 const LIVES: [u64; 4] = [2, 4, 8, 16];
-/// So many for each set of sites.
+/// Short runs per set of sites.
 const LIVES_EACH: usize = 17;
 /// A year of minutes.
 const TICKS_MAX: u64 = 527_040;
 
-/// What is replayed.
+/// Options for building cases.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// A user's own; none: made-up ones.
+    /// The user's fleet. `None` uses synthetic ones.
     pub fleet: Option<Fleet>,
-    /// Every model of prices, and short lives too.
+    /// Run every price model, and short runs too.
     pub sweep: bool,
-    /// Spot is to be had where a trace counts so many machines.
+    /// Spot is available where a trace counts at least this many instances.
     pub need: u32,
-    /// Of synthetic prices and of lives.
+    /// Seed for synthetic prices and short runs.
     pub seed: u64,
 }
 impl Default for Options {
@@ -56,13 +56,13 @@ const PRICES: [Prices; 7] = [
     Prices { name: "all", apart: true, drift: Some(Millis::HOUR), carbon: true },
 ];
 
-/// Makes a case when its turn has come: all of a sweep at once would take gigabytes.
+/// Builds a case on demand. A whole sweep at once would take gigabytes.
 pub type Recipe<'a> = Box<dyn Fn() -> Case + Sync + 'a>;
 
 /// Cases that are summed up together, and their title.
 pub type Series<'a> = (&'static str, Vec<Recipe<'a>>);
 
-/// All that these traces give.
+/// All series that these traces support.
 ///
 /// # Errors
 /// The fleet and the traces do not fit each other.
@@ -92,7 +92,8 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
     Ok(all)
 }
 
-/// Machines and moves alone, a service for each of `migrations` (dollars). The first case has all sites of the first file.
+/// Cases with only instance and migration costs, and one service for each of `migrations` (dollars). The first case has
+/// all sites of the first file.
 #[must_use]
 pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) -> Vec<Recipe<'a>> {
     let (mut rng, mut cuts, mut turn) = (seeded(options.seed), Vec::new(), 0);
@@ -190,7 +191,7 @@ impl<'a> Cut<'a> {
         case
     }
 
-    /// A pool has the column that is called as its region is, else the next in turn.
+    /// Each pool uses the column named after its region, or else the next one in rotation.
     fn own(&self, fleet: &Fleet) -> Case {
         let mut economics = fleet.economics.clone().unwrap_or_else(|| fleets::made_up_economics(fleet, self.file.tick));
         economics.tick = self.file.tick;
@@ -208,7 +209,7 @@ impl<'a> Cut<'a> {
         measured(Self { columns, ..self.clone() }.told(fleet, &zones), self.traces)
     }
 
-    /// With the readings of every pool. `zones`: by region, its grid or its country.
+    /// Builds the case with readings for every pool. `zones` gives each region's grid or country.
     fn told(&self, fleet: Fleet, zones: &[String]) -> Case {
         let mut case = Case::new(fleet, self.rows.len());
         let (mut readings, mut generated, mut rng) = (Vec::new(), BTreeSet::new(), seeded(self.seed));
@@ -263,14 +264,14 @@ impl<'a> Cut<'a> {
         Case { readings, caveats: self.needs().into_iter().collect(), ..case }
     }
 
-    /// What `need` does to this file, where that is not plain.
+    /// A caveat about the effect of `need` on this file, if that is not obvious.
     fn needs(&self) -> Option<String> {
         let (name, need) = (&self.file.name, self.need);
         match self.file.sites.iter().flat_map(|site| &site.1).max() {
             Some(most) if *most < need => Some(format!(
                 "{name}: NO SPOT AT ANY TIME, for it counts {most} machines at most and {need} are needed: its ratios flatter everybody."
             )),
-            _ => (need > 1).then(|| format!("Spot is to be had where a trace counts {need} machines.")),
+            _ => (need > 1).then(|| format!("Spot is available where a trace counts {need} machines.")),
         }
     }
 }
@@ -292,7 +293,7 @@ fn measured(mut case: Case, traces: &Traces) -> Case {
     case
 }
 
-/// From the first arrival to the last.
+/// A case from recorded readings, from the first arrival to the last.
 fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
     let mut said: BTreeMap<&RegionName, Vec<Signal>> = BTreeMap::new();
     for reading in &traces.readings {
@@ -312,7 +313,7 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
         return Err(wrong(
             "--fleet",
             "it has no economics, so no reading counts",
-            "declare machines and workloads (docs/economics.md)",
+            "declare machines and workloads (docs/concepts/cost.md)",
         ));
     };
     let (start, end) = (traces.readings[0].available_at, traces.readings[traces.readings.len() - 1].available_at);
@@ -341,8 +342,8 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
     Ok(measured(case, traces))
 }
 
-/// A fleet of the regions that readings speak of. A list price is the median of those read, or follows from that of spot:
-/// it decides what is believed, so no single reading may set it.
+/// A synthetic fleet of the regions in the readings. A list price is the median of the on-demand readings, or derived
+/// from spot. It determines which readings are accepted, so no single reading may set it.
 fn stand_in(said: &BTreeMap<&RegionName, Vec<Signal>>) -> Fleet {
     let sites: Vec<_> = said.keys().map(|name| ((*name).clone(), fleets::site("", name.region.as_str()).1)).collect();
     let mut fleet = fleets::made_up(&sites, 0, &MIGRATIONS, Millis(300_000));

@@ -1,6 +1,8 @@
-//! A shell for the controller in virtual time: probers that find everything well, a store that keeps at once, and feeds.
+//! Runs the controller in virtual time, with probers that always report healthy, a store that commits instantly, and
+//! feeds.
 //!
-//! The controller takes only an [`Arrived`], and a reading becomes one only when its time has come: it cannot look ahead.
+//! The controller accepts only an [`Arrived`], which a reading becomes only once it is available, so it cannot look
+//! ahead.
 
 use crate::backtest::case::Case;
 use crate::backtest::{Error, Policy};
@@ -19,35 +21,35 @@ pub struct Step {
     pub at: Millis,
     /// Empty: it is not served.
     pub weights: Vec<Weight>,
-    /// What is refused.
+    /// Share of requests shed.
     pub shed: Bps,
-    /// Why.
+    /// Kind of move.
     pub kind: MoveKind,
-    /// It goes on with the ramp of the step before: together they are one move.
+    /// Continues the previous step's ramp; together they count as one move.
     pub continues: bool,
-    /// The controller's.
+    /// The controller's reason.
     pub cause: Option<Reason>,
 }
 
 /// What the controller did.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Replay {
-    /// By split: what stood at the start, then every change that was published.
+    /// By split: the initial weights, then every published change.
     pub paths: BTreeMap<(ClassIx, GroupIx), Vec<Step>>,
     /// The end of the journal after each write. Its hash covers every decision so far, with all its input and output.
     pub journal: Vec<(Millis, Vec<u8>)>,
     /// The policy's answers.
     pub mask: Mask,
-    /// How many of them were not known from before.
+    /// Number of policy evaluations that were not cached.
     pub evaluations: usize,
     /// Plans that the linter refused.
     pub refused: u64,
-    /// Readings that were not believed, by why.
+    /// Rejected readings, by reason.
     pub unbelieved: BTreeMap<&'static str, u64>,
 }
 
 impl Replay {
-    /// How many writes up to `time` are not the other's, byte for byte; and of how many.
+    /// Number of writes up to `time` that differ byte for byte from `other`'s, and the total.
     #[must_use]
     pub fn differs_until(&self, other: &Self, time: Millis) -> (usize, usize) {
         let [a, b] = [self, other].map(|r| &r.journal[..r.journal.partition_point(|write| write.0 <= time)]);
@@ -56,13 +58,13 @@ impl Replay {
     }
 }
 
-/// The whole case.
+/// Replays a whole case.
 ///
 /// # Errors
-/// The policy fails on a question.
+/// A policy evaluation fails.
 pub fn replay(case: &Case, policy: &Policy) -> Result<Replay, Error> {
     let mut shell = Shell::start(case, policy)?;
-    // A price waits for its tick; a notice does not.
+    // Prices are delivered at the next tick, eviction notices immediately.
     let notices =
         case.readings.iter().filter(|r| matches!(r.fact, Fact::Eviction { .. })).map(|r| r.available_at - case.start);
     let times: BTreeSet<Millis> = (0..case.ticks).map(|tick| case.time(tick)).chain(notices).collect();
@@ -75,18 +77,19 @@ pub fn replay(case: &Case, policy: &Policy) -> Result<Replay, Error> {
     Ok(shell.finish())
 }
 
-/// As a prober tells it.
+/// The RTT class that a prober would report.
 pub(crate) fn class_of(rtt: Millis) -> RttClass {
     RttClass((u64::BITS - rtt.0.leading_zeros()).min(14) as u8)
 }
 
-/// A running controller, for who makes up the readings as it goes.
+/// A running controller, for callers that generate readings step by step.
 #[derive(Debug)]
 pub struct Shell<'a> {
     case: &'a Case,
     controller: Controller,
     reports: Vec<ReportIn>,
-    /// The server starts so long before the case: its first plan is no move that the first minutes must wait for.
+    /// How long before the case the server starts, so that its first plan does not impose a dwell time on the first
+    /// minutes.
     lead: u64,
     /// Milliseconds since then.
     clock: u64,
@@ -95,10 +98,10 @@ pub struct Shell<'a> {
 }
 
 impl<'a> Shell<'a> {
-    /// Just before the case's first tick; none of its readings is looked at.
+    /// Runs the controller up to just before the case's first tick, without using any of its readings.
     ///
     /// # Errors
-    /// The policy fails on a question.
+    /// A policy evaluation fails.
     pub fn start(case: &'a Case, policy: &Policy) -> Result<Self, Error> {
         let (fleet, asked, tick) = (&case.fleet, policy.ask(&case.fleet)?, case.time(1).0);
         let reports = fleet.vantages.iter().zip(&case.rtts).map(|(vantage, rtts)| ReportIn {
@@ -127,7 +130,7 @@ impl<'a> Shell<'a> {
         Ok(shell)
     }
 
-    /// Lets ramps run until `time` from the start, and then hands over those of the readings whose time has come.
+    /// Runs ramps until `time` from the start, then delivers those readings that are available by then.
     pub fn advance(&mut self, time: Millis, readings: &[Reading]) {
         let settle = self.case.fleet.rules.settle.0.max(1_000);
         while !self.ramps.is_empty() && self.clock + settle < self.lead + time.0 {
@@ -201,7 +204,7 @@ impl<'a> Shell<'a> {
             }
             let told =
                 model.iter().flat_map(|m| &m.report.moves).find(|m| (m.class, m.group) == (split.class, split.group));
-            // A move that nothing explains is held to the strictest rules.
+            // A move without a recorded reason is held to the strictest rules.
             let kind = told.map_or(MoveKind::Economic, |m| m.kind);
             path.push(Step {
                 at: Millis(self.clock.saturating_sub(self.lead)),

@@ -1,4 +1,4 @@
-//! The one bill for everybody: what a path of weights cost, and which rules it broke.
+//! Scores every player the same way: what a path of weights cost, and which rules it broke.
 
 use crate::backtest::market::{Changes, Rate, Subject, index};
 use crate::backtest::menu::{gains, moving};
@@ -8,12 +8,12 @@ use serde::{Serialize, Serializer};
 use tidegate_domain::{Bps, Mask, Millis, MoveKind, PicoDollars, Term, Weight};
 use tidegate_planner::weigh::FLAP_WINDOW;
 
-/// Where the classes of a stay's length end, in minutes; the last has no end.
+/// Upper bounds of the stay-length histogram, in minutes. The last bucket is unbounded.
 const STAYS: [u64; 4] = [30, 240, 1_440, 10_080];
-/// The round trip that a class is promised which names none.
+/// Default round-trip objective, for a class that specifies none.
 const OBJECTIVE: Millis = Millis(100);
 
-/// Of one path, or the sum of several.
+/// Score of one path, or the sum of several.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub struct Score {
     /// Every term; dollars in JSON.
@@ -22,27 +22,27 @@ pub struct Score {
     /// Dollars by [`Term`].
     #[serde(serialize_with = "by_term")]
     pub terms: [f64; Term::ALL.len()],
-    /// Of CO₂e.
+    /// Kilograms of CO₂e.
     pub carbon_kg: f64,
-    /// For money; a ramp is one.
+    /// Moves made to save cost. A ramp counts as one.
     pub economic_moves: u32,
-    /// For safety, or voluntary.
+    /// Safety and voluntary moves.
     pub other_moves: u32,
     /// Economic moves back to a region that one left within four hours.
     pub flaps: u32,
     /// Stays between two moves: under 30 minutes, 4 hours, a day, a week, and longer.
     pub residencies: [u32; 5],
-    /// All weight that changed place; 1 is the whole load.
+    /// Total weight moved; 1 is the whole load.
     pub weight_variation: f64,
     /// Minutes, by the share of requests that was shed or had a longer round trip than promised.
     pub slo_minutes: f64,
     /// Steps with weight where configuration or policy forbid it.
     pub forbidden: u32,
-    /// Economic moves within minimum residency.
+    /// Economic moves within the dwell time.
     pub hasty: u32,
     /// Economic moves in a freeze.
     pub frozen: u32,
-    /// Paths that begin without a place: that they cost nothing is no merit.
+    /// Paths that start with no location. Their zero cost is not a saving.
     pub unserved: u32,
     /// Dollars by day.
     #[serde(skip)]
@@ -57,7 +57,7 @@ fn by_term<S: Serializer>(terms: &[f64], to: S) -> Result<S::Ok, S::Error> {
 }
 
 impl Score {
-    /// One disqualifies.
+    /// Number of rule violations. Any disqualifies the player.
     #[must_use]
     pub fn violations(&self) -> u32 {
         self.forbidden + self.hasty + self.frozen
@@ -96,7 +96,7 @@ fn part(share: Bps) -> f64 {
     f64::from(share.get()) / 1e4
 }
 
-/// Prices as they turned out, and the law.
+/// Scores paths against actual prices and the residency rules.
 pub(crate) struct Judge<'a> {
     pub(crate) subject: &'a Subject<'a>,
     pub(crate) rates: &'a [Changes<Rate>],
@@ -104,7 +104,7 @@ pub(crate) struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// With its moves.
+    /// Scores a path, including its migration costs.
     pub(crate) fn score(&self, path: &[Step]) -> Score {
         let mut score = self.running(path);
         for pair in path.windows(2) {

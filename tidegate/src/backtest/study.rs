@@ -1,4 +1,4 @@
-//! Everybody plays every case.
+//! Runs every player on every case.
 
 use crate::backtest::baseline::Baseline;
 use crate::backtest::case::{Case, Origin};
@@ -18,12 +18,12 @@ use tidegate_domain::Millis;
 /// What the controller is called among the players.
 pub const PRODUCT: &str = "tidegate";
 
-/// Whom the controller is compared with, beside the oracles.
+/// A player to compare the controller with, besides the oracles.
 #[derive(Debug, Clone)]
 pub enum Against {
     /// A simpler rule.
     Baseline(Baseline),
-    /// Itself under another policy. It is judged by the first one: where it goes beyond that, it is disqualified.
+    /// The controller under another policy. It is scored by the main policy, and disqualified if it violates that.
     Policy(Box<Policy>),
 }
 
@@ -33,17 +33,17 @@ impl Against {
     pub fn baselines() -> Vec<Self> {
         Baseline::ALL.map(Self::Baseline).to_vec()
     }
-    /// A baseline's name, or the path of a policy.
+    /// Parses a baseline's name or the path of a policy.
     ///
     /// # Errors
-    /// It is neither, or the policy is faulty.
+    /// It is neither, or the policy is invalid.
     pub fn named(word: &str) -> Result<Self, Error> {
         if let Some(baseline) = Baseline::ALL.into_iter().find(|b| b.name() == word) {
             return Ok(Self::Baseline(baseline));
         }
         if !Path::new(word).exists() {
             let mend = format!("name a Rego file or one of {}", Baseline::ALL.map(Baseline::name).join(", "));
-            return Err(wrong("--against", format!("`{word}` is no baseline and no file"), &mend));
+            return Err(wrong("--against", format!("`{word}` is neither a baseline nor a file"), &mend));
         }
         Ok(Self::Policy(Box::new(Policy::read(Path::new(word))?)))
     }
@@ -60,16 +60,17 @@ impl Against {
 /// One class in one case.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Cell {
-    /// Of the case.
+    /// Provenance of the case.
     #[serde(flatten)]
     pub origin: Origin,
-    /// Its length.
+    /// Length of the case in days.
     pub days: f64,
-    /// `service/class`, and `@group` where that tells more.
+    /// `service/class`, with `@group` if needed to disambiguate.
     pub class: String,
     /// Dollars that the class declares for a move.
     pub migration: f64,
-    /// Limits spread it over regions: the optimum has other mixes than the product, and its flaps are no bound.
+    /// Limits spread the class across regions. The optimum then has different mixes than the controller, so its flap
+    /// count is not a bound.
     pub shares: bool,
     /// By player.
     pub scores: BTreeMap<String, Score>,
@@ -81,10 +82,10 @@ impl Cell {
     pub fn optimum(&self) -> &Score {
         &self.scores[Oracle::Optimum.name()]
     }
-    /// A player's cost over the optimum's; infinite, which is `null` in JSON, where it does not serve.
+    /// A player's cost divided by the optimum's. Infinite (`null` in JSON) if the player does not serve the class.
     ///
     /// # Panics
-    /// Nobody of that name played.
+    /// There is no such player.
     #[must_use]
     pub fn ratio(&self, player: &str) -> f64 {
         if self.scores[player].unserved > 0 {
@@ -94,7 +95,7 @@ impl Cell {
     }
 }
 
-/// One cell, to be drawn.
+/// Data for the timeline plot of one cell.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Picture {
     pub(crate) caption: String,
@@ -110,17 +111,17 @@ pub(crate) struct Picture {
 pub struct Study {
     /// What they have in common.
     pub title: String,
-    /// How many.
+    /// Number of cases.
     pub cases: usize,
-    /// Of Rego; an answer is kept by its question's hash, across studies too.
+    /// Rego evaluations. Results are cached by input hash, across studies too.
     pub policy_evaluations: usize,
     /// Plans that the controller's linter refused.
     pub refused_plans: u64,
-    /// Readings that were not believed, by why.
+    /// Rejected readings, by reason.
     pub unbelieved: BTreeMap<&'static str, u64>,
-    /// Classes for which the policy leaves no place: they have no cell.
+    /// Classes for which the policy permits no location. They have no cell.
     pub unserved: BTreeSet<String>,
-    /// What makes its figures say less than they seem to.
+    /// Limitations of the results.
     pub caveats: BTreeSet<String>,
     /// Dollars by which the optimum would be cheaper if everything were permitted.
     pub price_of_compliance: f64,
@@ -135,9 +136,9 @@ pub struct Study {
 /// A whole backtest.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// Of this JSON.
+    /// Version of this JSON format.
     pub api_version: &'static str,
-    /// Its name.
+    /// Name of the policy.
     pub policy: String,
     /// What was skipped, filled in or chosen in the traces.
     pub notes: Vec<String>,
@@ -158,25 +159,25 @@ impl Report {
     }
 }
 
-/// Replays all that the traces give, on every core. The same input gives the same report.
+/// Replays every case that the traces support, on all cores. The same input gives the same report.
 ///
 /// # Errors
-/// The fleet does not fit the traces or weighs nothing, or a policy fails on a question.
+/// The fleet does not fit the traces or has no workload with demand, or a policy evaluation fails.
 pub fn backtest(traces: &Traces, options: &Options, policy: &Policy, against: &[Against]) -> Result<Report, Error> {
     let studies =
         series(traces, options)?.into_iter().map(|(title, recipes)| Study::run(title, &recipes, policy, against));
     let studies: Vec<Study> = studies.collect::<Result<_, _>>()?;
     if studies.iter().all(|study| study.cells.is_empty() && study.unserved.is_empty()) {
-        return Err(wrong("--fleet", "no class has both a workload and demand", "declare them (docs/economics.md)"));
+        return Err(wrong("--fleet", "no class has both a workload and demand", "declare them (docs/concepts/cost.md)"));
     }
     Ok(Report::of(traces, policy, studies))
 }
 
 impl Study {
-    /// Plays the cases.
+    /// Runs the cases.
     ///
     /// # Errors
-    /// A policy fails on a question.
+    /// A policy evaluation fails.
     pub fn run(title: &str, recipes: &[Recipe], policy: &Policy, against: &[Against]) -> Result<Self, Error> {
         let parts: Vec<Self> =
             recipes.par_iter().with_max_len(1).map(|make| play(&make(), policy, against)).collect::<Result<_, _>>()?;
@@ -225,11 +226,11 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Erro
     })
 }
 
-/// What the subjects of a case share.
+/// Inputs shared by all units of a case.
 struct Field<'a> {
-    /// As it turned out: for bills and oracles.
+    /// Actual prices, for scoring and oracles.
     market: &'a Market,
-    /// As it was known, where that differs: for rivals.
+    /// Prices as known at the time, if they differ, for baselines.
     known: Option<&'a Market>,
     own: &'a Replay,
     others: &'a [(String, Replay)],

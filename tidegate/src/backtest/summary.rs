@@ -1,4 +1,4 @@
-//! From cells to one row for each player: ratios, how sure they are, and who is beaten in everything.
+//! Summarises cells into one row per player: cost ratios, confidence intervals and Pareto dominance.
 
 use crate::backtest::score::Score;
 use crate::backtest::seeded;
@@ -8,27 +8,27 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 const RESAMPLES: usize = 500;
-/// Days that are drawn together: spells and regret outlast a midnight.
+/// Bootstrap block length in days. Availability periods and regret span midnight.
 const BLOCK: usize = 3;
 
-/// What a player is.
+/// The kind of player.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// The controller under the policy.
     Product,
-    /// Could run in its place.
+    /// A policy that could run instead.
     Rival,
-    /// Knows the future: a measure, and no contestant.
+    /// Knows the future. A reference, not a contestant.
     Hindsight,
 }
 
-/// Of ratios to the optimum.
+/// Distribution of cost ratios to the optimum.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
-    /// How many.
+    /// Number of cells.
     pub cells: usize,
-    /// Each counts the same.
+    /// Unweighted mean.
     pub mean: f64,
     /// By nearest rank.
     pub p95: f64,
@@ -37,7 +37,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// None of none.
+    /// Returns `None` if there are no ratios.
     pub fn of(ratios: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut all: Vec<f64> = ratios.into_iter().collect();
         let (p95, worst) = (quantile(&mut all, 950)?, quantile(&mut all, 1_000)?);
@@ -45,7 +45,7 @@ impl Spread {
     }
 }
 
-/// The least that so many per mille of the values do not exceed; sorts them.
+/// Nearest-rank quantile, in per mille. Sorts `values`.
 pub fn quantile(values: &mut [f64], per_mille: usize) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     values.get((values.len() * per_mille).div_ceil(1_000).checked_sub(1)?).copied()
@@ -54,19 +54,19 @@ pub fn quantile(values: &mut [f64], per_mille: usize) -> Option<f64> {
 /// One player in all cells of a study.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Row {
-    /// Who.
+    /// Player name.
     pub player: String,
-    /// What.
+    /// Kind of player.
     pub role: Role,
-    /// To the optimum.
+    /// Cost ratio to the optimum.
     pub ratio: Spread,
-    /// 95 % for the mean; none: no trace has two blocks of days.
+    /// 95% confidence interval of the mean. `None` if no trace has two blocks of days.
     pub interval: Option<[f64; 2]>,
-    /// 95 % for the mean less the product's, on the same days.
+    /// 95% confidence interval of the mean minus the controller's, on the same days.
     pub above_product: Option<[f64; 2]>,
-    /// By rising dollars of a move.
+    /// Ratios by migration cost in dollars, ascending.
     pub by_migration: Vec<(f64, Spread)>,
-    /// Of all cells.
+    /// Sum over all cells.
     pub total: Score,
     /// Return flaps beyond the optimum's, cell by cell, on single sites.
     pub flaps_above_optimum: u32,
@@ -112,7 +112,7 @@ pub(crate) fn summarise(cells: &[Cell], players: Vec<(String, Role)>) -> Vec<Row
         })
     };
     let mut rows: Vec<Row> = players.into_iter().filter_map(row).collect();
-    // In thousandths: the order in which floats were summed beats nobody.
+    // Round to thousandths, so that float summation order cannot decide dominance.
     let point = |row: &Row| {
         let figures =
             [row.total.billed(), row.total.carbon_kg, row.total.slo_minutes].map(|f| (f * 1e3).round() as i64);
@@ -126,8 +126,8 @@ pub(crate) fn summarise(cells: &[Cell], players: Vec<(String, Role)>) -> Vec<Row
     rows
 }
 
-/// By trace, resample and day: how often the day is drawn. The circular block bootstrap of Politis and Romano (1992). Cells of
-/// one trace see the same days, or a thousand of them would pass for a thousand months.
+/// How often each day is drawn, by trace, resample and day: the circular block bootstrap of Politis and Romano (1992).
+/// Cells of one trace share their draws, or a thousand cells would count as a thousand independent months.
 fn draws(cells: &[Cell]) -> BTreeMap<&str, Vec<Vec<f64>>> {
     let (mut lengths, mut rng) = (BTreeMap::<&str, usize>::new(), seeded(0));
     for cell in cells {
@@ -154,7 +154,7 @@ fn resampled(cells: &[Cell], draws: &BTreeMap<&str, Vec<Vec<f64>>>, player: &str
         for (sum, counts) in sums.iter_mut().zip(draws.get(cell.origin.trace.as_str()).into_iter().flatten()) {
             let [own, best] = scores
                 .map(|s| s.daily.iter().zip(&counts[cell.origin.first_day..]).map(|(cost, n)| cost * n).sum::<f64>());
-            // A short life counts as much as was drawn of it.
+            // A short run is weighted by how much of it was drawn.
             let whole = crate::backtest::dollars(scores[1].cost).max(1e-12);
             *sum = (sum.0 + own / whole, sum.1 + best / whole);
         }

@@ -1,4 +1,4 @@
-//! A report as tables and sentences, which the terminal and the page show alike.
+//! Formats a report as tables and notes, for both the terminal and the HTML page.
 
 use crate::backtest::dollars;
 use crate::backtest::study::{Cell, PRODUCT, Report, Study};
@@ -54,7 +54,7 @@ impl Study {
         self.cells.iter().map(of).collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(", ")
     }
 
-    /// What a reader must know before any number.
+    /// Notes to read before the numbers.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if !self.cells.is_empty() {
@@ -72,12 +72,12 @@ impl Study {
         let shares = self.cells.iter().filter(|cell| cell.shares).count();
         if shares > 0 {
             let why = "it may take a mix before Tidegate is offered it, so its count is no bound";
-            notes.push(format!("Cells with shares: {shares}. Their flaps above the optimum's are told apart: {why}."));
+            notes.push(format!("Cells with shares: {shares}. Their flaps above the optimum's are counted separately: {why}."));
         }
         notes.extend(self.caveats.iter().cloned());
         notes.extend(self.unserved.iter().map(|class| format!("NOT SERVED: the policy leaves {class} no place.")));
         notes.extend(
-            self.unbelieved.iter().map(|(why, count)| format!("Readings that were not believed ({why}): {count}.")),
+            self.unbelieved.iter().map(|(why, count)| format!("Readings that were rejected ({why}): {count}.")),
         );
         notes.extend(
             (self.refused_plans > 0).then(|| format!("Plans that the linter refused: {}.", self.refused_plans)),

@@ -1,4 +1,4 @@
-//! Files of traces, read as they are. What a file holds is told by its first column (`docs/backtest.md`).
+//! Reads trace files. A file's first column determines its type (`docs/how-to/backtest.md`).
 
 use crate::backtest::{DAY, Error, median, money, wrong};
 use csv::StringRecord;
@@ -8,30 +8,30 @@ use std::path::Path;
 use tidegate_domain::{CarbonMethod, Fact, MilliRps, Millis, Name, Reading, RegionName, Signal, Wall};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-/// Folders below the one that is named are looked into, so deep.
+/// Maximum depth of subfolders searched.
 const DEPTH: usize = 3;
 const READINGS: [&str; 6] = ["at_ms", "available_at_ms", "fresh_until_ms", "subject", "signal", "value"];
 
-/// How many spot machines were to be had.
+/// Number of spot instances available over time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Availability {
-    /// The file's, without its ending; with its folder where another file has that name.
+    /// File name without its extension, plus its folder if another file has the same name.
     pub name: String,
-    /// Made up here, not read.
+    /// Synthetic rather than read from a file.
     pub generated: bool,
     /// Between two rows.
     pub tick: Millis,
-    /// Names and counts by tick; two at least, all as long.
+    /// Site names and their counts by tick. At least two sites, all of equal length.
     pub sites: Vec<(String, Vec<u32>)>,
 }
 
 impl Availability {
-    /// Rows.
+    /// Number of rows.
     #[must_use]
     pub fn ticks(&self) -> usize {
         self.sites[0].1.len()
     }
-    /// Rows of so many days.
+    /// Number of rows covering `days` days.
     #[must_use]
     pub fn ticks_of(&self, days: u64) -> usize {
         (days * DAY.0).div_ceil(self.tick.0) as usize
@@ -49,9 +49,9 @@ impl Availability {
 pub struct Grid {
     /// `ES`, `US-CAL-CISO`.
     pub zone: String,
-    /// That of its middle hour; 0 where it is made up.
+    /// Year of its middle hour, or 0 if synthetic.
     pub year: i32,
-    /// Made up here, not read.
+    /// Synthetic rather than read from a file.
     pub generated: bool,
     /// Milligrams of CO₂e per kWh by hour, direct and over the life cycle; never empty.
     pub hours: Vec<(u64, u64)>,
@@ -73,16 +73,16 @@ pub struct Traces {
 }
 
 impl Traces {
-    /// Every `.csv` in and below `path`, or that one file.
+    /// Reads every `.csv` under `path`, or that single file.
     ///
     /// # Errors
-    /// The first fault, with file, line and column; or there is neither availability nor a history.
+    /// The first error, with file, line and column; or there is neither availability nor a history.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let mut traces = Self::default();
         traces.take(path, 0)?;
         traces.readings.sort_by_key(|r| r.available_at);
         if traces.availability.is_empty() && traces.readings.is_empty() {
-            let mend = "add a .csv that begins with `elapsed_s` or `at_ms` (docs/backtest.md), or leave --traces out";
+            let mend = "add a .csv that begins with `elapsed_s` or `at_ms` (docs/how-to/backtest.md), or leave --traces out";
             traces.notes.insert(0, "no trace of availability and no readings".to_owned());
             return Err(wrong(path.display(), traces.notes.join("; "), mend));
         }
@@ -90,7 +90,8 @@ impl Traces {
         Ok(traces)
     }
 
-    /// One file of each grid: of the year that most files have, so that like is compared with like, and of those the latest.
+    /// Keeps one file per grid. Prefers the year that most files have, so that grids are comparable, and then the
+    /// latest.
     fn choose_years(&mut self) {
         let years: Vec<i32> = self.grids.iter().map(|grid| grid.year).collect();
         self.grids.sort_by_cached_key(|g| {
@@ -136,7 +137,7 @@ impl Traces {
             }
             "elapsed_s" => {
                 let mut read = file.availability(&mut self.notes)?;
-                // Cases are told apart by it.
+                // Cases are distinguished by this name.
                 while self.availability.iter().any(|other| other.name == read.name) {
                     let folder = path.parent().and_then(Path::file_name).unwrap_or_default();
                     read.name += &format!(" in {}", folder.display());
@@ -205,7 +206,7 @@ impl<'a> File<'a> {
     fn fault(&self, row: &StringRecord, column: usize, wanted: &str) -> Error {
         let line = row.position().map_or(0, csv::Position::line);
         let place = format!("{}:{line}, column `{}`", self.path.display(), &self.header[column]);
-        wrong(place, format!("`{}` cannot stand here", &row[column]), &format!("write {wanted}"))
+        wrong(place, format!("`{}` is not valid here", &row[column]), &format!("write {wanted}"))
     }
 
     fn number(&self, row: &StringRecord, column: usize) -> Result<f64, Error> {
@@ -217,7 +218,8 @@ impl<'a> File<'a> {
         Ok((self.number(row, column)? * 1_000.0).round() as u64)
     }
 
-    /// The usual time between rows. A sampler may be a little early or late; a row that is missing would shift all after it.
+    /// The median time between rows. Small sampling jitter is tolerated; a missing row is not, since it would shift all
+    /// later ones.
     fn tick(&self, notes: &mut Vec<String>) -> Result<Millis, Error> {
         let times: Vec<u64> = self.rows.iter().map(|row| self.thousandths(row, 0)).collect::<Result<_, _>>()?;
         let gaps = || times.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
@@ -259,7 +261,7 @@ impl<'a> File<'a> {
         Ok(Availability { name: self.stem(), generated: false, tick, sites })
     }
 
-    /// An hour without a figure has the one before.
+    /// An hour without a value repeats the previous one.
     fn grid(&self, notes: &mut Vec<String>) -> Result<Grid, Error> {
         let column = |name: &str| {
             self.header.iter().position(|h| h == name).filter(|at| self.rows.iter().any(|row| !row[*at].is_empty()))
@@ -267,7 +269,7 @@ impl<'a> File<'a> {
         let (direct, lifecycle) = match (column("direct_g_per_kwh"), column("lifecycle_g_per_kwh")) {
             (Some(direct), Some(lifecycle)) => (direct, lifecycle),
             (Some(only), None) | (None, Some(only)) => {
-                notes.push(self.note(&format!("`{}` stands for both direct and life cycle", &self.header[only])));
+                notes.push(self.note(&format!("`{}` is used for both direct and life cycle", &self.header[only])));
                 (only, only)
             }
             (None, None) => {

@@ -1,4 +1,5 @@
-//! `cost export`: a server's history, fetched day by day. The files get their names when both are whole.
+//! `cost export`: downloads a server's history one day at a time. The files get their final names only when both are
+//! complete.
 
 use crate::args::Output;
 use crate::client::Client;
@@ -11,19 +12,20 @@ use std::io::Write;
 use std::path::Path;
 
 const DAY_MS: i64 = 86_400_000;
-/// The last span is open, and ends by the server's clock: it is short, so that it stays within a day.
+/// Length of the last, open-ended range. It ends by the server's clock, so it is short enough to stay under a day
+/// despite skew.
 const OPEN_MS: i64 = 3_600_000;
 
 pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u64) -> Result<(), Failure> {
     let last = i64::try_from(last_ms).ok().filter(|ms| *ms <= 400 * DAY_MS);
-    let last = last.ok_or_else(|| Failure::usage("--last is more than 400 days", "write 400d or less"))?;
+    let last = last.ok_or_else(|| Failure::usage("--last is more than 400 days", "use 400d or less"))?;
     let files =
         ["costs", "readings"].map(|what| (what, dir.join(format!("{what}.csv")), dir.join(format!(".{what}.part"))));
     if let Some((_, there, _)) = files.iter().find(|(_, file, _)| file.exists()) {
-        return Err(Failure::usage(format!("{} is there already", there.display()), "name another folder"));
+        return Err(Failure::usage(format!("{} already exists", there.display()), "use another directory"));
     }
     let unwritten =
-        |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()), "name a folder that can be written");
+        |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()), "use a writable directory");
     fs::create_dir_all(dir).map_err(unwritten)?;
     let (spans, mut rows) = (spans(super::now_ms(), last), [0, 0]);
     for ((what, _, part), rows) in files.iter().zip(&mut rows) {
@@ -43,7 +45,7 @@ pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u6
     })
 }
 
-/// Queries that meet, over the `last` milliseconds.
+/// Adjacent time ranges covering the `last` milliseconds, as query strings.
 fn spans(now: i64, last: i64) -> Vec<String> {
     let open = now - last.min(OPEN_MS);
     let days =

@@ -1,4 +1,5 @@
-//! `cost explain`: for each class and its clients an hour in every region, the way there, and the ruling.
+//! `cost explain`: for each class and its clients, the hourly cost in every region, the cost of moving there, and the
+//! decision.
 
 use super::{dollars, footnote, mass, or_dash};
 use crate::args::Output;
@@ -12,20 +13,20 @@ use tidegate_domain::Name;
 pub(super) async fn explain(client: &Client, out: Output, name: &str) -> Result<(), Failure> {
     let service = name.split('/').next().unwrap_or(name);
     let unknown =
-        |what| Failure::usage(format!("`{name}` is no {what}"), "`tidegate cost report` lists what is weighed");
+        |what| Failure::usage(format!("`{name}` is not a {what}"), "`tidegate cost report` lists the classes evaluated for cost");
     Name::new(service).map_err(|_| unknown("service"))?;
     let mut all: CostExplanation = client.get(&format!("/v1/cost/explain/{service}")).await?;
     if name != service {
         all.sheets.retain(|sheet| sheet.class == name);
         all.unweighed.retain(|class| class == name);
         if all.sheets.is_empty() && all.unweighed.is_empty() {
-            return Err(unknown("class that is served"));
+            return Err(unknown("known class"));
         }
     }
     show(out, &all, |all| {
         all.sheets.iter().for_each(print);
         if !all.unweighed.is_empty() {
-            out!("without a workload, and placed by `costPerMillion`: {}", all.unweighed.join(", "));
+            out!("no workload, so placed by `costPerMillion`: {}", all.unweighed.join(", "));
         }
         footnote(&all.accounting);
     })
@@ -42,26 +43,26 @@ fn print(sheet: &CostSheet) {
     let mut regions: Vec<&RegionCost> = sheet.regions.iter().collect();
     regions.sort_by_key(|r| (r.barred.is_some(), r.hourly.total_micros));
     terms(
-        "AN HOUR, ALL OF IT IN",
+        "HOURLY IF ALL IN",
         &regions,
         |r| &r.hourly,
         &["CO2e", "DECIDES"],
         |r| vec![mass(r.carbon_mg), or_dash(r.decides.as_ref(), String::clone)],
     );
     terms(
-        "MOVING ALL OF IT TO",
+        "COST TO MOVE ALL TO",
         &regions,
         |r| &r.moving,
-        &["RTT", "HAS", "MAY HAVE"],
+        &["RTT", "HAS", "MAX SHARE"],
         |r| vec![or_dash(r.rtt_ms, age), percent(r.share_bps), percent(r.room_bps)],
     );
     for (region, why) in regions.iter().filter_map(|r| Some((&r.region, r.barred.as_ref()?))) {
         out!(" x {region}: {why}");
     }
     match &sheet.ruling {
-        Some(ruling) if ruling.outcome == "moves" => out!("it moves: {}\n", ruling.sentence),
-        Some(ruling) => out!("it stays: {}\n", ruling.sentence),
-        None => out!("it is weighed at the next tick\n"),
+        Some(ruling) if ruling.outcome == "moves" => out!("moving: {}\n", ruling.sentence),
+        Some(ruling) => out!("staying: {}\n", ruling.sentence),
+        None => out!("not evaluated yet; wait for the next tick\n"),
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 use tidegate_config::{TariffRow, exact_dollars};
 use tidegate_domain::Tier;
 
-/// Days after which a price wants a look.
+/// Age in days after which a price should be reviewed.
 const OLD: i64 = 365;
 
 pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<(), Failure> {
@@ -22,7 +22,7 @@ pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<(), Failure> {
     });
     show(out, &json!({"api_version": tidegate_api::VERSION, "tariffs": lines.collect::<Vec<_>>()}), |_| {
         if rows.is_empty() {
-            return out!("this fleet has no tariffs; `tidegate cost tariffs --shipped` shows those that it could take");
+            return out!("this fleet has no tariffs; `tidegate cost tariffs --shipped` shows the built-in ones");
         }
         let tier = |tier: &Tier| match tier.from_gb {
             0 => exact_dollars(tier.per_gb),
@@ -38,7 +38,7 @@ pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<(), Failure> {
         let (weak, all) = (rows.iter().filter(|row| row.unverified || days(row) > OLD).count(), rows.len());
         if weak > 0 {
             out!(
-                "{} {weak} of {all} are unverified or older than a year: state yours in documents of kind Tariff",
+                "{} {weak} of {all} are unverified or older than a year: declare your own prices in Tariff documents",
                 state("warning")
             );
         }

@@ -1,4 +1,5 @@
-//! `patroni promote`: for databases that Patroni runs. It needs no server: residency is read from the configuration's files.
+//! `patroni promote`, for databases managed by Patroni. Needs no server: residency is read from the configuration
+//! files.
 
 use crate::args::{Global, duration_ms};
 use crate::client::read_secret;
@@ -17,43 +18,44 @@ use tidegate_identity::{is_near, refuse_plain_text};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PatroniVerb {
-    /// Demote the primary cluster and promote its standby cluster, if residency, lag and fence allow it.
+    /// Demote the primary cluster and promote its standby cluster, if residency, lag and fencing allow it.
     Promote(Promote),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
-    /// The REST API of every member of the cluster that has taken the writes, dead ones too.
+    /// REST API URLs of all members of the current primary cluster, including dead ones.
     #[arg(long, required = true, value_delimiter = ',', value_name = "URL,...", value_parser = url)]
     primary: Vec<String>,
-    /// The REST API of every member of the standby cluster.
+    /// REST API URLs of all members of the standby cluster.
     #[arg(long, required = true, value_delimiter = ',', value_name = "URL,...", value_parser = url)]
     standby: Vec<String>,
     /// The fleet's configuration directory.
     #[arg(long, value_name = "DIR")]
     config: PathBuf,
-    /// The class whose permitted set holds for this data, such as `payroll/eu`.
+    /// The class whose residency rules apply to this data, such as `payroll/eu`.
     #[arg(long)]
     class: String,
-    /// File (mode 0600) that holds USER:PASSWORD of both clusters' REST APIs.
+    /// File (mode 0600) containing USER:PASSWORD for both clusters' REST APIs.
     #[arg(long, value_name = "FILE")]
     login_file: Option<PathBuf>,
-    /// Certificates (PEM) of the authorities that signed those of the REST APIs; without it, the system's.
+    /// CA certificates (PEM) for verifying the REST APIs. Defaults to the system roots.
     #[arg(long, value_name = "FILE")]
     patroni_ca: Option<PathBuf>,
-    /// What the primary has written must reach the standby cluster within this.
+    /// Maximum time for the primary's writes to reach the standby cluster.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "10s")]
     max_lag: u64,
-    /// You vouch that the members of --primary that do not answer are stopped and stay so. Nothing checks it.
+    /// Attest that unreachable members of --primary are stopped and will stay stopped. This is not verified.
     #[arg(long)]
     fenced: bool,
-    /// Where the primary is gone: accept the loss of what was committed in so long before now (`5m`), or `unknown`.
+    /// If the primary is gone: accept losing commits from this long ago until now, such as `5m`, or `unknown` for any
+    /// loss.
     #[arg(long, value_name = "DURATION|unknown", value_parser = loss_bound)]
     loss_bound: Option<LossBound>,
-    /// How long Patroni may take for each step.
+    /// Timeout for each Patroni step.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "2m")]
     timeout: u64,
-    /// Only say what would happen.
+    /// Preview the result without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -62,7 +64,7 @@ fn url(text: &str) -> Result<String, &'static str> {
     let url = reqwest::Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url
         .filter(|url| url.password().is_none())
-        .ok_or("write https://HOST:8008; a password belongs in --login-file")?;
+        .ok_or("use https://HOST:8008; put any password in --login-file")?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
@@ -88,10 +90,10 @@ pub(crate) async fn patroni(global: &Global, verb: &PatroniVerb) -> Result<u8, F
         loss: wish.loss_bound,
         dry_run: wish.dry_run,
         timeout: Millis(wish.timeout),
-        now: Wall(now.ok_or_else(|| Failure::new("this machine's clock is before 1970", "set it"))?),
+        now: Wall(now.ok_or_else(|| Failure::new("this host's clock is before 1970", "correct the system clock"))?),
     };
     if let Some(twice) = wish.primary.iter().find(|url| wish.standby.contains(url)) {
-        return Err(Failure::usage(format!("{twice} is named for both clusters"), "check --primary and --standby"));
+        return Err(Failure::usage(format!("{twice} is listed for both clusters"), "check --primary and --standby"));
     }
     let (primary, standby) = (cluster(global, wish, &wish.primary)?, cluster(global, wish, &wish.standby)?);
     let promotion = promote(&primary, &standby, &request).await.map_err(|error| failure(&error))?;
@@ -106,7 +108,7 @@ fn permitted(wish: &Promote) -> Result<BTreeSet<String>, Failure> {
     let names: Vec<String> = (0..fleet.classes.len()).map(|class| fleet.class_name(class.into())).collect();
     let class = names.iter().position(|name| *name == wish.class).map(ClassIx::from).ok_or_else(|| {
         let (dir, class) = (wish.config.display(), &wish.class);
-        Failure::usage(format!("--class: {dir} has no class `{class}`"), format!("name one of {}", names.join(", ")))
+        Failure::usage(format!("--class: {dir} has no class `{class}`"), format!("use one of {}", names.join(", ")))
     })?;
     let allowed = fleet.regions.iter().enumerate().filter(|(at, region)| {
         fleet.permits(class, RegionIx::from(*at)) && mask.allows(class, region.jurisdiction, MoveKind::Safety)
@@ -118,7 +120,7 @@ fn cluster(global: &Global, wish: &Promote, urls: &[String]) -> Result<Cluster, 
     let mut login = None;
     if let Some(file) = &wish.login_file {
         let text = read_secret(file, "login file", "--login-file")?;
-        let malformed = || Failure::usage(format!("login file {} has no colon", file.display()), "write USER:PASSWORD");
+        let malformed = || Failure::usage(format!("login file {} has no colon", file.display()), "use the form USER:PASSWORD");
         let (user, password) = text.split_once(':').ok_or_else(malformed)?;
         login = Some((user.to_owned(), password.to_owned()));
         if let Some(far) = urls.iter().find(|url| !url.starts_with("https:") && !is_near(url)) {
@@ -128,16 +130,16 @@ fn cluster(global: &Global, wish: &Promote, urls: &[String]) -> Result<Cluster, 
     Ok(Cluster { http: http(wish)?, urls: urls.to_vec(), login })
 }
 
-/// Patroni's certificates are not those of Tidegate's parts, so --tls-ca does not apply.
+/// Patroni does not use Tidegate's CA, so --tls-ca does not apply.
 fn http(wish: &Promote) -> Result<reqwest::Client, Failure> {
     let mut http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
     if let Some(file) = &wish.patroni_ca {
         let read = std::fs::read(file).ok().and_then(|pem| reqwest::Certificate::from_pem_bundle(&pem).ok());
         let unread =
-            || Failure::usage(format!("--patroni-ca: no certificate in {}", file.display()), "name a PEM file");
+            || Failure::usage(format!("--patroni-ca: no certificate in {}", file.display()), "use a PEM file");
         http = http.tls_certs_only(read.filter(|all| !all.is_empty()).ok_or_else(unread)?);
     }
-    http.build().map_err(|e| Failure::new(format!("no HTTP client: {e}"), ""))
+    http.build().map_err(|e| Failure::new(format!("cannot create the HTTP client: {e}"), ""))
 }
 
 fn failure(error: &PromoteError) -> Failure {
@@ -146,7 +148,7 @@ fn failure(error: &PromoteError) -> Failure {
         PromoteError::Refused(_) => (6, ""),
         PromoteError::Denied(_) => (1, "check --login-file, and `restapi` in patroni.yml"),
         PromoteError::Demoting(_) => {
-            (1, "perhaps nobody takes writes: run this again, or go back by swapping --primary and --standby")
+            (1, "writes may be stopped: run this again, or revert by swapping --primary and --standby")
         }
         PromoteError::Promoting(_) => (1, "read the log of the standby leader's Patroni, then run this again"),
     };
@@ -155,11 +157,11 @@ fn failure(error: &PromoteError) -> Failure {
 
 fn tell(told: &Told) {
     let Promotion { leader, fence_proof, bound_bytes, safe_until_ms } = &told.promotion;
-    let Some(fence) = fence_proof else { return out!("{leader} is promoted already; nothing was changed") };
-    out!("{leader} {}", if told.dry_run { "would be promoted; nothing was changed" } else { "takes writes" });
+    let Some(fence) = fence_proof else { return out!("{leader} is already promoted; nothing was changed") };
+    out!("{leader} {}", if told.dry_run { "would be promoted; nothing was changed" } else { "is accepting writes" });
     match fence {
         Fence::Demoted => out!("fence: demotion, confirmed by every member of the old cluster"),
-        Fence::Vouched => out!("fence: NOT PROVEN, your word alone; a silent member that starts again may take writes"),
+        Fence::Vouched => out!("fence: NOT PROVEN, attested by --fenced only; an unreachable member that restarts may accept writes"),
     }
     match (bound_bytes, safe_until_ms) {
         (Some(bytes), _) => out!("loss: {bytes} bytes"),

@@ -1,4 +1,4 @@
-//! What speaks against a promotion, from what both clusters say. No IO; what is unknown is refused.
+//! Pure checks that find reasons to refuse a promotion in both clusters' state. Anything unknown is a refusal.
 
 use crate::patroni::Request;
 use crate::patroni::rest::{Listed, Status, View};
@@ -6,20 +6,20 @@ use tidegate_domain::{LossBound, Millis, Wall};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The tag in `patroni.yml` that says in which region of the fleet a member stands.
+/// The tag in `patroni.yml` that gives a member's region in the fleet.
 const REGION: &str = "tidegate_region";
 
-/// One reason not to promote. Each sentence ends with what lifts it.
+/// One reason not to promote. Each message ends with the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
-    /// With the addresses that are silent.
+    /// The standby cluster has no responding leader. Holds the unresponsive addresses.
     #[error("the standby cluster has no leader that answers (silent: [{}]): name all its members with --standby", .0.join(", "))]
     NoLeader(Vec<String>),
     /// This member has no region.
-    #[error("nobody knows where {0} stands: set `tags.{REGION}` in its patroni.yml")]
+    #[error("the region of {0} is unknown: set `tags.{REGION}` in its patroni.yml")]
     Unplaced(String),
-    /// This member stands in this region.
-    #[error("{0} stands in {1}, where this data may not be: only another permitted set lifts that")]
+    /// This member is in this forbidden region.
+    #[error("{0} is in {1}, where this data may not be: only a different permitted set allows that")]
     Forbidden(String, String),
     /// This cluster is in maintenance mode.
     #[error("the {0} cluster is paused, so Patroni would change no role: run `patronictl resume`")]
@@ -34,28 +34,28 @@ pub(crate) enum Refusal {
     #[error("no fence: the primary cluster follows a third one, which may take writes; name that one with --primary")]
     FollowsAnother,
     /// This member of the primary cluster may take writes.
-    #[error("no fence: {0} cannot show that it takes no writes; stop it for good, then say --fenced")]
+    #[error("no fence: {0} cannot show that it takes no writes; stop it for good, then pass --fenced")]
     Unfenced(String),
-    /// Patroni knows this member of the primary cluster, and it was not asked.
+    /// Patroni lists this member of the primary cluster, but it was not queried.
     #[error("no fence: the primary cluster has a member {0} that was not asked; add it to --primary")]
     Unasked(String),
-    /// The primary cluster cannot be told to stay in recovery.
+    /// The primary cluster cannot be configured to stay in recovery.
     #[error(
-        "no fence: the primary cluster answers, but its configuration store does not; mend that, or stop all its members"
+        "no fence: the primary cluster answers, but its configuration store does not; fix that, or stop all its members"
     )]
     NoStore,
     /// The standby leader is not known to follow the primary's timeline.
-    #[error("the standby leader is not known to be on the primary's timeline: let it catch up, or build it anew")]
+    #[error("the standby leader is not known to be on the primary's timeline: let it catch up, or rebuild it")]
     OtherTimeline,
-    /// So many bytes have not arrived within the limit.
+    /// This many bytes have not arrived within the limit.
     #[error("the standby leader lacks {0} bytes of log after {1}: let it catch up")]
     Lagging(u64, Millis),
-    /// Nobody can say how far the primary was.
+    /// The primary's position is unknown.
     #[error("the lag is unknown, since the primary cannot say how far it was: accept a loss with --loss-bound")]
     LagUnknown,
     /// The standby has replayed no commit since it started.
     #[error(
-        "the standby leader knows no time of a commit, so no bound can be shown: only `--loss-bound unknown` lifts that"
+        "the standby leader knows no time of a commit, so no bound can be shown: only `--loss-bound unknown` overrides that"
     )]
     NoCommit,
     /// The age of the newest commit, and the bound that was accepted.
@@ -63,24 +63,24 @@ pub(crate) enum Refusal {
     OverBound(Millis, Millis),
 }
 
-/// The members of which nobody knows whether they take writes.
+/// Returns the members that are not proven to be read-only.
 pub(crate) fn unproven(old: &View) -> Vec<String> {
     let mute = old.answers.iter().filter(|status| status.lsn().is_none());
     old.silent.iter().cloned().chain(mute.map(|status| status.patroni.name.clone())).collect()
 }
 
-/// Whether the end of the primary's log is among the answers.
+/// Whether the responses include the end of the primary's WAL.
 pub(crate) fn knows_the_end(old: &View) -> bool {
     old.writer().is_some() || (unproven(old).is_empty() && !old.answers.is_empty())
 }
 
-/// When the newest transaction that it has replayed was committed, by the primary's clock.
+/// Commit time of the last replayed transaction, by the primary's clock.
 pub(crate) fn newest_commit(leader: &Status) -> Option<Wall> {
     let at = OffsetDateTime::parse(&leader.xlog.replayed_timestamp.as_ref()?.replace(' ', "T"), &Rfc3339).ok()?;
     i64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok().map(Wall)
 }
 
-/// All that can be said without waiting.
+/// Returns all refusals that can be determined without waiting.
 pub(crate) fn refusals(old: &View, new: &View, request: &Request) -> Vec<Refusal> {
     let Some((_, leader)) = new.leader() else { return vec![Refusal::NoLeader(new.silent.clone())] };
     // Patroni may make any member the leader later.
@@ -100,7 +100,7 @@ pub(crate) fn refusals(old: &View, new: &View, request: &Request) -> Vec<Refusal
         let address = member.host.as_deref().zip(member.port);
         address.is_some_and(|(host, port)| source["host"] == host && source["port"] == port)
     };
-    // A run that was broken off has left it following the standby cluster.
+    // An interrupted run may have left it following the standby cluster.
     all.extend((old.is_standby() && !new.listed.iter().any(is_source)).then_some(Refusal::FollowsAnother));
     if !new.is_standby() {
         all.extend(old.writer().map(|writer| Refusal::TwoPrimaries(writer.patroni.name.clone())));
@@ -110,7 +110,7 @@ pub(crate) fn refusals(old: &View, new: &View, request: &Request) -> Vec<Refusal
     all
 }
 
-/// Why a demotion would not be a fence.
+/// Returns the reasons that a demotion would not fence the primary cluster.
 fn fence(old: &View, request: &Request) -> Vec<Refusal> {
     let mut all: Vec<Refusal> = unproven(old).into_iter().filter(|_| !request.fenced).map(Refusal::Unfenced).collect();
     let unheard: Vec<_> = old.listed.iter().filter(|m| old.answers.iter().all(|s| s.patroni.name != m.name)).collect();
@@ -121,7 +121,7 @@ fn fence(old: &View, request: &Request) -> Vec<Refusal> {
     all
 }
 
-/// Where the primary is gone, all that it wrote after the standby's newest commit may be lost.
+/// Checks the loss bound. If the primary is gone, everything that it wrote after the standby's last commit may be lost.
 fn loss(leader: &Status, request: &Request) -> Option<Refusal> {
     match (request.loss, newest_commit(leader).map(|at| request.now - at)) {
         (None, _) => Some(Refusal::LagUnknown),
@@ -144,7 +144,8 @@ pub(crate) fn lag(old: &View, new: &View, limit: Millis) -> Option<Refusal> {
     (has < end).then(|| Refusal::Lagging(end - has, limit))
 }
 
-/// What is missing until a demotion is proven. A person's word covers only who was silent `before`.
+/// Returns what is still missing to prove the demotion. The operator's attestation covers only members that were silent
+/// `before`.
 pub(crate) fn undemoted(before: &View, now: &View, request: &Request) -> Option<String> {
     if let Some(writer) = now.writer() {
         return Some(format!("{} still takes writes", writer.patroni.name));

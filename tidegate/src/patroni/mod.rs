@@ -1,8 +1,9 @@
-//! `tidegate-patroni`: promotes a Patroni standby cluster by its REST API, or says why not.
+//! `tidegate-patroni`: promotes a Patroni standby cluster through its REST API, or explains why it will not.
 //!
-//! Owns the order: check, demote the primary cluster, see every member of it in recovery, see the standby hold all of its log, promote.
-//! Refuses to take silence for a fence: there is no lease between two Patroni clusters. It keeps nothing itself; both steps stand in
-//! Patroni's own stores, so that a run that was broken off is finished by the next one. See `docs/patroni.md`.
+//! The steps are: check, demote the primary cluster, confirm that all its members are in recovery, confirm that the
+//! standby has all of its WAL, and promote. Silence never counts as a fence, because there is no lease between two
+//! Patroni clusters. All state is in Patroni's own stores, so the next run finishes an interrupted one. See
+//! `docs/how-to/patroni.md`.
 
 pub(crate) mod command;
 mod judge;
@@ -21,19 +22,19 @@ use std::time::Duration;
 use tidegate_domain::{LossBound, Millis, Wall};
 use tokio::time::{Instant, sleep};
 
-/// Between two looks at a cluster.
+/// Interval between polls of a cluster.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// What an operator asks for.
+/// An operator's promotion request.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
     /// The regions in which this data may be, such as `aws/eu-central-1`.
     pub permitted: BTreeSet<String>,
-    /// What the primary has written must reach the standby leader within this.
+    /// Time within which the primary's writes must reach the standby leader.
     pub max_lag: Millis,
-    /// A person vouches that the members of the primary cluster that do not answer are stopped and stay so.
+    /// The operator attests that the primary cluster's unresponsive members are stopped and will stay stopped.
     pub fenced: bool,
-    /// What a person accepts to lose where the primary cannot say how far it was.
+    /// The data loss that the operator accepts if the primary's position is unknown.
     pub loss: Option<LossBound>,
     /// Check, and change nothing.
     pub dry_run: bool,
@@ -49,7 +50,7 @@ pub(crate) struct Request {
 pub(crate) enum Fence {
     /// Its configuration makes it a standby cluster, and every member was seen in recovery.
     Demoted,
-    /// A person's word for some members, or all. Nothing was proven of them.
+    /// An operator attested to some or all members. Nothing was proven about them.
     Vouched,
 }
 
@@ -58,28 +59,29 @@ pub(crate) enum Fence {
 pub(crate) struct Promotion {
     /// The member that takes writes.
     pub leader: String,
-    /// None: the cluster was promoted before this run, which therefore knows nothing of fence and loss.
+    /// `None` if the cluster was promoted before this run, which then knows nothing of fence or loss.
     pub fence_proof: Option<Fence>,
-    /// 0 where the standby holds all of the old log; none: unknown.
+    /// 0 if the standby has all of the old WAL. `None` if unknown.
     pub bound_bytes: Option<u64>,
-    /// Where that is unknown: all that was committed before this is kept. Unix milliseconds by the old primary's clock.
+    /// If the loss is unknown: everything committed before this time is safe. Unix milliseconds by the old primary's
+    /// clock.
     pub safe_until_ms: Option<i64>,
 }
 
 /// Why a cluster was not promoted. The same request may always be made again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PromoteError {
-    /// All that speaks against it. Nothing was changed.
+    /// All reasons for refusing. Nothing was changed.
     #[error("refused, and nothing was changed:{}", .0.iter().map(|r| format!("\n  - {r}")).collect::<String>())]
     Refused(Vec<Refusal>),
-    /// The standby cluster takes no orders. Nothing was changed.
-    #[error("the standby cluster takes no orders, and nothing was changed: {0}")]
+    /// The standby cluster rejects configuration changes. Nothing was changed.
+    #[error("the standby cluster rejects configuration changes, and nothing was changed: {0}")]
     Denied(String),
-    /// The primary cluster may be demoted, and the standby cluster was not told to promote.
+    /// The primary cluster may be demoted, and the standby cluster was not asked to promote.
     #[error("the primary cluster may be demoted, and the standby cluster is not promoted: {0}")]
     Demoting(String),
-    /// The fence stands, and the standby cluster may still promote.
-    #[error("the standby cluster was told to promote, and is not seen to take writes: {0}")]
+    /// The fence is in place, and the standby cluster may still promote.
+    #[error("the standby cluster was asked to promote, and is not seen to take writes: {0}")]
     Promoting(String),
 }
 
@@ -104,7 +106,7 @@ pub(crate) async fn promote(
         return Err(PromoteError::Refused(refusals));
     }
     if !request.dry_run && new.is_standby() {
-        // An order that changes nothing: a wrong password must show before the primary is demoted.
+        // Send a no-op change first, so that a wrong password fails before the primary is demoted.
         standby.set_standby(&new, &json!({})).await.map_err(PromoteError::Denied)?;
         if !old.answers.is_empty() {
             old = demote(primary, &old, &new, request).await.map_err(PromoteError::Demoting)?;
@@ -122,7 +124,7 @@ pub(crate) async fn promote(
             |view: View| view.writer().map(|w| w.patroni.name.clone()).ok_or("all are still in recovery".into());
         leader = until(standby, request.timeout, writer).await.map_err(PromoteError::Promoting)?;
     }
-    // Patroni may have changed its leader at the last moment, and of another one nothing is known.
+    // Patroni may have changed its leader at the last moment, and nothing is known about the new one.
     judged = judged.filter(|status| new.is_standby() && status.patroni.name == leader);
     lossless &= judged.is_some();
     let fence = if judge::unproven(&old).is_empty() { Fence::Demoted } else { Fence::Vouched };
@@ -134,7 +136,7 @@ pub(crate) async fn promote(
     })
 }
 
-/// Has the primary cluster follow the standby leader. What it gives was read after all its members were in recovery.
+/// Makes the primary cluster follow the standby leader. Returns a view read after all its members were in recovery.
 async fn demote(primary: &Cluster, old: &View, new: &View, request: &Request) -> Result<View, String> {
     let (host, port) =
         new.leader().and_then(|(l, _)| l.host.as_ref().zip(l.port)).ok_or("the standby leader has no address")?;
@@ -146,7 +148,7 @@ async fn caught_up(old: &View, standby: &Cluster, within: Millis) -> Result<View
     until(standby, within, |new| judge::lag(old, &new, within).map_or(Ok(new), Err)).await
 }
 
-/// Looks at a cluster until `judge` is content; after `within` its last objection stands.
+/// Polls a cluster until `judge` accepts it. After `within`, returns its last error.
 async fn until<T, E>(cluster: &Cluster, within: Millis, judge: impl Fn(View) -> Result<T, E>) -> Result<T, E> {
     let begun = Instant::now();
     loop {

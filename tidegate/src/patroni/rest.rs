@@ -1,7 +1,7 @@
 //! Patroni's REST API: `GET /patroni`, `GET /cluster`, and `GET` and `PATCH /config`.
 //!
-//! Calls only addresses that it was given, never one that an answer names: a password goes nowhere else.
-//! Source: <https://patroni.readthedocs.io/en/latest/rest_api.html>, as of Patroni 4.1.
+//! Calls only the configured addresses, never one named in a response, so that the password goes nowhere else. Source:
+//! <https://patroni.readthedocs.io/en/latest/rest_api.html>, as of Patroni 4.1.
 
 use futures::future::join_all;
 use serde::Deserialize;
@@ -10,14 +10,15 @@ use serde_json::{Value, json};
 use std::error::Error;
 use std::time::Duration;
 
-/// A member that takes longer to answer is silent.
+/// A member that takes longer to answer counts as silent.
 const ANSWER: Duration = Duration::from_secs(5);
 
 /// One Patroni cluster.
 pub(crate) struct Cluster {
-    /// With the TLS settings that the members need. It should follow no redirects.
+    /// An HTTP client with the members' TLS settings. It should not follow redirects.
     pub http: reqwest::Client,
-    /// The REST API of every member, such as `https://10.0.1.5:8008`. Patroni forgets a member that is cut off, so it cannot be asked for this list.
+    /// The REST API of every member, such as `https://10.0.1.5:8008`. Patroni forgets a member that is cut off, so it
+    /// cannot supply this list.
     pub urls: Vec<String>,
     /// User and password of `restapi.authentication`.
     pub login: Option<(String, String)>,
@@ -37,7 +38,7 @@ pub(crate) struct Status {
     pub(crate) patroni: Named,
     pub(crate) timeline: Option<u32>,
     pub(crate) database_system_identifier: Option<String>,
-    /// Read from PostgreSQL for this very answer; empty where it does not answer.
+    /// Read from PostgreSQL for this response. Empty if PostgreSQL does not answer.
     #[serde(default)]
     pub(crate) xlog: Xlog,
 }
@@ -47,7 +48,7 @@ pub(crate) struct Named {
     pub(crate) name: String,
 }
 
-/// Positions are bytes of log.
+/// WAL positions, in bytes.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct Xlog {
     /// Only where PostgreSQL is not in recovery.
@@ -62,7 +63,7 @@ impl Status {
         self.xlog.location.is_some()
     }
 
-    /// The end of its log. What was received counts: a promotion replays it.
+    /// The end of its WAL. Received WAL counts, because a promotion replays it.
     pub(crate) fn lsn(&self) -> Option<u64> {
         self.xlog.location.or(self.xlog.received_location.max(self.xlog.replayed_location))
     }
@@ -79,14 +80,14 @@ pub(crate) struct Listed {
     pub(crate) tags: Value,
 }
 
-/// All that a cluster says of itself.
+/// A cluster's state as reported by its members.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
     pub(crate) answers: Vec<Status>,
     /// Each address without an answer, and why.
     pub(crate) silent: Vec<String>,
     pub(crate) listed: Vec<Listed>,
-    /// Through whom the dynamic configuration was read, and what it says.
+    /// The member URL that the dynamic configuration was read from, and the configuration.
     pub(crate) config: Option<(String, Value)>,
 }
 
@@ -104,7 +105,7 @@ impl View {
         self.answers.iter().find(|status| status.takes_writes())
     }
 
-    /// Who holds the leader key, if its PostgreSQL answers.
+    /// The holder of the leader key, if its PostgreSQL answers.
     pub(crate) fn leader(&self) -> Option<(&Listed, &Status)> {
         let listed = self.listed.iter().find(|member| matches!(member.role.as_str(), "leader" | "standby_leader"))?;
         let status = self.answers.iter().find(|status| status.patroni.name == listed.name)?;
@@ -112,7 +113,7 @@ impl View {
     }
 }
 
-/// The innermost cause says most.
+/// Returns the root cause, which is the most informative.
 fn cause(error: &reqwest::Error) -> String {
     let causes = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
     causes.last().map(ToString::to_string).unwrap_or_default()

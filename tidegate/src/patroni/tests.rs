@@ -1,4 +1,4 @@
-//! Every refusal, from answers in Patroni's form. The whole is tested against Patroni itself in `tests/`.
+//! Tests every refusal against responses in Patroni's format. End-to-end tests against Patroni itself are in `tests/`.
 
 use crate::patroni::Refusal::*;
 use crate::patroni::judge::{lag, refusals, undemoted};

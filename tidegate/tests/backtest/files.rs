@@ -1,4 +1,4 @@
-//! Traces as they come, and their faults.
+//! Reading trace files, and their error messages.
 
 use crate::{TICK, designed, shipped};
 use tidegate::backtest::traces::Availability;

@@ -1,4 +1,4 @@
-//! The backtest is held to sums by hand, to brute force, and to what must not change its results.
+//! Checks the backtest against hand calculations, brute force, and changes that must not affect its results.
 
 #[path = "../../../benches/economics/designed.rs"]
 mod designed;
@@ -20,7 +20,8 @@ fn traces(seed: u64, days: u64) -> Traces {
     Traces { availability: vec![Availability::generated(seed, 4, days, TICK)], ..Traces::default() }
 }
 
-/// Three days on spot machines alone, and in the made-up world: Germany, the Netherlands, Belgium, California.
+/// Three days with spot instances only, and three in the synthetic world: Germany, the Netherlands, Belgium,
+/// California.
 fn cases(seed: u64) -> [Case; 2] {
     [0, 1].map(|which| series(&traces(seed, 3), &Options::default()).unwrap()[which].1[0]())
 }

@@ -1,4 +1,4 @@
-//! The controller in whole cases: its bill, and what must not change it.
+//! Whole-case replays of the controller: its cost, and changes that must not affect it.
 
 use crate::{TICK, allowing, cases, edited, shipped, study, traces};
 use proptest::prelude::*;
@@ -8,7 +8,7 @@ use tidegate::backtest::study::PRODUCT;
 use tidegate::backtest::{Against, DAY, Options, backtest, diff, dollars, fleets, money};
 use tidegate_domain::{Bps, Endpoint, Fact, FreezeWindow, MilliRps, Millis, Name, Reading, Signal, Term};
 
-/// Ten hours, a move for $2. Home costs $3 an hour; the other site as said, from these ticks on.
+/// Ten hours, with a move costing $2. Home costs $3 an hour; `other` gives the other site's price from each tick on.
 fn two_sites(other: &[(usize, f64)]) -> Case {
     let sites = ["us-east-1", "eu-central-1"].map(|region| fleets::site("aws", region));
     let case = Case::new(fleets::made_up(&sites, 0, &[2.0], TICK), 40);
@@ -88,7 +88,7 @@ fn a_pool_is_billed_on_demand_only_while_most_of_its_machines_have_a_notice() {
 fn a_shuffled_future_changes_no_byte_of_the_past() {
     for case in cases(1) {
         let straight = replay(&case, &shipped()).unwrap();
-        // At the very moment of a decision: the next reading is already another.
+        // Cut exactly at a decision, so the very next reading differs.
         for time in [3, 2].map(|part| straight.journal[straight.journal.len() / part].0) {
             let shuffled = replay(&case.shuffled_after(time, 1), &shipped()).unwrap();
             let (differ, of) = straight.differs_until(&shuffled, time);
@@ -101,7 +101,7 @@ fn a_shuffled_future_changes_no_byte_of_the_past() {
 #[test]
 fn a_shift_in_time_changes_nothing() {
     for case in cases(2) {
-        // Over the end of a month, and off every whole minute.
+        // Crosses a month boundary and is not a whole number of minutes.
         let by = Millis(394 * DAY.0 + 12_345_678);
         let shift = |r: &Reading| Reading { at: r.at + by, available_at: r.available_at + by, ..r.clone() };
         let later =
@@ -114,7 +114,7 @@ fn a_shift_in_time_changes_nothing() {
 
 #[test]
 fn no_price_and_no_carbon_buys_a_forbidden_region() {
-    // Nothing, which is not believed, and the least that is.
+    // Zero, which is rejected, and the lowest price that is accepted.
     for price in [0.0, 0.07] {
         let [_, mut case] = cases(3);
         for reading in &mut case.readings {
@@ -150,7 +150,8 @@ fn compliance_has_a_price() {
 
 fn costs_are_ordered_and_rules_kept(seed: u64) {
     let [spot, world] = cases(seed);
-    // Without a volume to send, a move costs the same both ways: only then is the kernel's optimum this one.
+    // Without data to transfer, a move costs the same in both directions. Only then does the planner's optimum equal
+    // this one.
     let even =
         edited(&world, |fleet| fleet.economics.iter_mut().flat_map(|e| &mut e.workloads).for_each(|w| w.volume = 0));
     for (case, symmetric) in [(spot, true), (even, true), (world, false)] {
@@ -188,7 +189,8 @@ fn a_dearer_region_more_never_raises_the_cost_past_the_bound() {
         for (with, without) in study(&four, &shipped(), &[]).cells.iter().zip(study(&three, &shipped(), &[]).cells) {
             assert_eq!(with.optimum().cost, without.optimum().cost);
             let (own, floor) = (&with.scores[PRODUCT], without.scores["optimum-free-moves"].cost);
-            // 1.5 (2n − 1) with the n of before, four moves, and what half an hour of residency can cost for each move.
+            // 1.5 (2n − 1) with the previous n, plus four moves, plus the most that half an hour of dwell time can cost
+            // per move.
             let bound = floor
                 + (without.optimum().cost - floor).part(15, 2)
                 + money(4.0 * with.migration + 1.07 * f64::from(own.economic_moves));

@@ -1,4 +1,4 @@
-//! Backtests and policies, from files to exit codes.
+//! Tests of the backtest and policy commands.
 
 use super::{code, stderr, stdout, tidegate};
 

@@ -1,4 +1,5 @@
-//! The verbs of money. Their golden files are shortened answers of a real server: each is read, and written again the same.
+//! Tests of the cost commands. The golden files are shortened responses from a real server and must round-trip
+//! unchanged.
 
 use crate::server::{Reply, start};
 use crate::{code, golden, run, shown, stderr, stdout};
@@ -22,7 +23,7 @@ fn money_is_shown_to_programs_and_to_people() {
             "plan-price.json",
             &["plan", "--price", "azure=3x"],
             "plan?lose=&price=azure=3x",
-            &["at azure=3x", "an hour costs $"],
+            &["at azure=3x", "hourly cost: $"],
         ),
     ];
     for (name, verb, path, words) in cases {
@@ -53,7 +54,7 @@ fn an_export_has_one_header_and_is_whole_or_not_there() {
     let (breaks, _) = start(|n, _| if n < 4 { Reply::Lines("head\n".into()) } else { Reply::Stream("head\n".into()) });
     assert!(code(&export(&breaks)) == 1 && !home.path().join("costs.csv").exists());
     let (server, _) = start(|n, _| Reply::Lines(format!("head\n{n}\n")));
-    assert_eq!([code(&export(&server)), code(&export(&server))], [0, 2], "nothing is written over");
+    assert_eq!([code(&export(&server)), code(&export(&server))], [0, 2], "existing files are not overwritten");
     assert_eq!(std::fs::read_to_string(home.path().join("readings.csv")).unwrap(), "head\n3\n4\n5\n");
 }
 

@@ -1,5 +1,5 @@
-//! The command as a person or a program starts it: what it prints, how it ends. Owns the helpers and the verbs that need
-//! no server; `online` has a server that says what a test tells it to.
+//! End-to-end tests of the CLI's output and exit codes. This file has the helpers and the offline commands; `online`
+//! uses a mock server.
 
 mod backtest;
 mod cost;
@@ -25,7 +25,7 @@ fn run(args: &[&str]) -> Output {
 }
 
 fn code(out: &Output) -> i32 {
-    out.status.code().unwrap_or_else(|| panic!("ended by a signal: {out:?}"))
+    out.status.code().unwrap_or_else(|| panic!("killed by a signal: {out:?}"))
 }
 
 fn stdout(out: &Output) -> &str {
@@ -36,7 +36,7 @@ fn stderr(out: &Output) -> &str {
     std::str::from_utf8(&out.stderr).expect("UTF-8")
 }
 
-/// The example fleet in a folder of its own, with `from` replaced by `to` in `file`.
+/// Writes the example fleet to a directory, applying each `(file, from, to)` replacement.
 fn fleet(home: &Path, name: &str, edits: &[(&str, &str, &str)]) -> PathBuf {
     let dir = home.join(name);
     for (path, mut text) in tidegate_config::example_payroll() {
@@ -94,7 +94,7 @@ fn a_diff_names_what_widens_and_the_policy() {
 
 #[test]
 fn a_write_is_never_watched() {
-    // No server is needed: the refusal comes before anything is sent. The address is one where nothing listens.
+    // No server is needed, because the command fails before sending anything. Nothing listens at this address.
     let cases: &[&[&str]] = &[
         &["drain", "aws", "--reason", "x"],
         &["drain", "aws", "--reason", "x", "--dry-run"],
@@ -121,7 +121,7 @@ fn a_write_is_never_watched() {
         assert!(stderr(&out).contains("nothing was done") && stdout(&out).is_empty(), "{verb:?}: {out:?}");
     }
     let drain = run(&["drain", "aws", "--reason", "x", "-w"]);
-    assert!(stderr(&drain).contains("say --wait"), "{drain:?}");
+    assert!(stderr(&drain).contains("pass --wait"), "{drain:?}");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn an_answer_that_cannot_be_written_is_a_failure_but_a_reader_that_left_is_none(
         let out =
             tidegate(verb).stdout(full.try_clone().expect("a second handle")).output().expect("the program starts");
         assert_eq!(code(&out), 1, "{verb:?}: {out:?}");
-        assert!(stderr(&out).contains("could not be written"), "{out:?}");
+        assert!(stderr(&out).contains("cannot write the output"), "{out:?}");
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
         let out = tidegate(verb).stdout(writer).output().expect("the program starts");
@@ -143,10 +143,10 @@ fn an_answer_that_cannot_be_written_is_a_failure_but_a_reader_that_left_is_none(
 fn what_is_explained_is_checked_before_a_server_is_asked() {
     let cases: &[(&[&str], &str)] = &[
         (&["explain", "region", "aws"], "PROVIDER/REGION"),
-        (&["explain", "decision", "first"], "a decision has a number"),
+        (&["explain", "decision", "first"], "is not a decision ID"),
         (&["explain", "TG-7777"], "there is no code TG-7777"),
-        (&["explain", "service"], "lacks a name"),
-        (&["replay", "first"], "a decision has a number"),
+        (&["explain", "service"], "needs a name"),
+        (&["replay", "first"], "is not a decision ID"),
     ];
     for (verb, words) in cases {
         let out = run(&[*verb, &["--server", "http://127.0.0.1:1"]].concat());
@@ -164,7 +164,7 @@ fn a_bootstrap_names_two_servers_and_no_far_one_unasked() {
     let two = with(&["--xds", "127.0.0.1:8401", "--xds", "localhost:8402"]);
     assert_eq!((code(&two), stderr(&two)), (0, ""));
     let one = with(&["--xds", "[::1]:8401"]);
-    assert!(code(&one) == 0 && stderr(&one).contains("only one server is named"), "{one:?}");
+    assert!(code(&one) == 0 && stderr(&one).contains("only one server given"), "{one:?}");
     let far = ["--xds", "127.0.0.1:8401", "--xds", "10.0.0.1:8401"];
     let refused = with(&far);
     assert!(
@@ -206,7 +206,7 @@ fn certificates_are_made_in_four_commands_and_never_overwritten() {
     let one = pki(&["rotate", "pki/s-1.pem"]);
     assert!(stdout(&one).contains("for 10.0.0.1, localhost, 127.0.0.1, ::1, until"), "{one:?}");
 
-    // An Envoy's bootstrap wants the group's own certificate, and leaves the way to it beside it.
+    // An Envoy bootstrap requires the group's own certificate and writes the secret files next to it.
     let bootstrap = |certificate: &str| {
         let (base, ca) = (["bootstrap", "envoy", "--node", "n", "--group", "edge-de"], "pki/ca.pem");
         let args = [&base[..], &["--xds", "10.0.0.1:8401", "--tls-cert", certificate, "--tls-ca", ca]].concat();
@@ -220,7 +220,7 @@ fn certificates_are_made_in_four_commands_and_never_overwritten() {
     assert!(way.contains("spiffe://tidegate.internal/tidegate/server/"), "{way}");
 }
 
-/// The JSON that programs read, byte for byte. After a change that is meant: `UPDATE_GOLDEN=1 cargo test -p tidegate`.
+/// Compares JSON output byte for byte. After an intended change, run `UPDATE_GOLDEN=1 cargo test -p tidegate`.
 #[track_caller]
 fn golden(name: &str, got: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(name);
@@ -229,7 +229,7 @@ fn golden(name: &str, got: &str) {
         std::fs::write(&path, got).expect("golden written");
     }
     let kept = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(got, kept, "{name}: other JSON than programs rely on");
+    assert_eq!(got, kept, "{name}: the JSON output changed");
     let first: serde_json::Value =
         serde_json::Deserializer::from_str(got).into_iter().next().expect("a document").expect("JSON");
     assert_eq!(first["api_version"], "tidegate/v1", "{name}");

@@ -1,4 +1,4 @@
-//! Verbs that ask a server: how they wait, what they give up on, what programs read.
+//! Tests of commands that contact a server: waiting, retries, failover and JSON output.
 
 use crate::server::{Reply, start};
 use crate::{code, golden, run, samples, stderr, stdout, tidegate};
@@ -50,7 +50,7 @@ fn drain(phase: &str) -> DrainState {
 
 const WAIT: [&str; 5] = ["drain", "aws", "--reason", "maintenance", "--wait"];
 
-/// `drain aws --wait` against `states`, the last of which is repeated; the answer to the POST comes first.
+/// Runs `drain aws --wait`. The server answers the POST, then returns `states` in order, repeating the last.
 fn waited(more: &[&str], states: Vec<fn() -> Reply>) -> (std::process::Output, Vec<String>) {
     let (server, asked) = start(move |n, request| match request {
         "POST /v1/drains" => json(&answer()),
@@ -74,8 +74,8 @@ fn a_drain_is_seen_through_a_restart_of_the_server() {
         ],
     );
     assert_eq!(code(&out), 0, "{out:?}");
-    assert!(stderr(&out).contains("asking again"), "{out:?}");
-    // One document, and done was seen twice before it counted.
+    assert!(stderr(&out).contains("retrying"), "{out:?}");
+    // The output is one document, and `done` must be seen twice.
     golden("drain-wait.json", stdout(&out));
     assert_eq!(asked.len(), 1 + 6, "{asked:?}");
 }
@@ -92,7 +92,7 @@ fn a_dry_run_of_a_restore_says_that_it_would_change_something() {
 fn a_drain_that_ended_is_said_to_have_ended() {
     let (out, _) = waited(&[], vec![|| json(&drain("stepping")), || refusal(tidegate_api::Code::NotFound)]);
     assert_eq!(code(&out), 1, "{out:?}");
-    assert!(stderr(&out).contains("drain #7 ended before it was done"), "{out:?}");
+    assert!(stderr(&out).contains("drain #7 ended before it finished"), "{out:?}");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_drain_is_given_up_when_its_time_is_over() {
 
 #[test]
 fn a_question_goes_past_a_server_that_hangs_and_an_order_does_not() {
-    // Connections open there, and nobody ever answers.
+    // Accepts connections but never responds.
     let hung = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let (live, asked) = start(|_, request| match request {
         "GET /v1/verdicts" => json(&samples::verdicts()),
@@ -124,11 +124,11 @@ fn a_question_goes_past_a_server_that_hangs_and_an_order_does_not() {
     let (broken, _) = start(|_, _| Reply::Nothing);
     let out = run(&["drain", "aws", "--reason", "maintenance", "--server", &format!("{broken},{live}")]);
     assert_eq!(code(&out), 1, "{out:?}");
-    assert!(stderr(&out).contains("it may have been done"), "{out:?}");
-    assert_eq!(asked.lock().expect("no panic").len(), 2, "nothing is ordered twice");
+    assert!(stderr(&out).contains("may have been applied"), "{out:?}");
+    assert_eq!(asked.lock().expect("no panic").len(), 2, "a write is not sent twice");
 }
 
-/// One of several servers has lost its way to the store, or just starts.
+/// One of several servers has lost the store or is starting.
 #[test]
 fn an_order_goes_past_a_server_that_sees_nobody_drive() {
     for idle in [tidegate_api::Code::Follows, tidegate_api::Code::NotReady] {
@@ -137,7 +137,7 @@ fn an_order_goes_past_a_server_that_sees_nobody_drive() {
         let order = |servers: String| run(&["drain", "aws", "--reason", "maintenance", "--server", &servers]);
         let out = order(format!("{cut_off},{drives}"));
         assert_eq!((code(&out), asked.lock().expect("no panic").len()), (0, 1), "{out:?}");
-        // Nobody is left: what the one said that answered is worth more than that the last one is dead.
+        // With no server left, the error from the one that responded is preferred over a connection failure.
         let out = order(format!("{cut_off},http://127.0.0.1:1"));
         assert!(code(&out) == 1 && stderr(&out).contains(idle.text()), "{out:?}");
     }
@@ -150,7 +150,7 @@ fn a_token_leaves_this_machine_in_plain_text_only_where_that_is_meant() {
     std::fs::write(&token, "secret").expect("a file");
     std::fs::set_permissions(&token, std::fs::Permissions::from_mode(0o600)).expect("its mode");
     let (driver, asked) = start(|_, _| json(&samples::verdicts()));
-    // Not this machine by its literal, and still the test's server.
+    // This address is not recognized as local, but still reaches the test server.
     let far = driver.replace("127.0.0.1", "[::ffff:127.0.0.1]");
     let elsewhere = tidegate_api::ApiError::new(tidegate_api::Code::Follows, "another server drives", "ask that one")
         .with_elsewhere(Some(far.clone()));
@@ -179,13 +179,14 @@ fn a_join_token_stands_alone_on_stdout_and_its_use_beside_it() {
     let (server, _) = start(move |_, _| json(&made));
     let out = run(&["join-token", "aws-3", "--reason", "a third machine", "--server", &server]);
     assert_eq!((code(&out), stdout(&out)), (0, "t0ken\n"));
-    // A prober on another machine is refused without certificates, and one without a state begins its count anew.
+    // A remote prober is rejected without certificates, and one without a state directory restarts its sequence
+    // numbers.
     for word in ["mode 0600", "--name aws-3", "--state-dir", "--tls-cert", "--tls-ca", "https://"] {
         assert!(stderr(&out).contains(word), "{word}: {out:?}");
     }
 }
 
-/// Where it leads the token would go too.
+/// Following the redirect would leak the token.
 #[test]
 fn a_redirect_is_not_followed() {
     let (trap, asked) = start(|_, _| json(&samples::verdicts()));
@@ -206,7 +207,7 @@ fn a_drain_goes_on_when_nobody_reads() {
     let out = tidegate(&WAIT).args(["--server", &server]).stdout(writer).output().expect("the program starts");
     assert_eq!(code(&out), 0, "{out:?}");
     assert_eq!(asked.lock().expect("no panic").len(), 1 + 3);
-    // A full disk is told, but not before the drain is done.
+    // A full disk fails the command, but only after the drain is done.
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("/dev/full");
     let out = tidegate(&WAIT).args(["--server", &server]).stdout(full).output().expect("the program starts");
     assert_eq!(code(&out), 1, "{out:?}");
@@ -268,7 +269,7 @@ fn followed_events_are_taken_up_where_they_broke_off() {
         _ => refusal(tidegate_api::Code::Unauthenticated),
     });
     let out = run(&["events", "--follow", "-o", "json", "--server", &server]);
-    // It would follow for ever; the token's end ends it, and as a failure.
+    // The command follows until the token expires, and then fails.
     assert_eq!(code(&out), 1, "{out:?}");
     golden("events.json", stdout(&out));
     assert!(
@@ -313,7 +314,7 @@ fn old_refusals_are_found_without_following() {
     assert!(asked.lock().expect("no panic")[0].contains("from=0&denied=true"));
 }
 
-/// A decision of which nothing is known but its id.
+/// A minimal decision with this ID.
 fn decision_of(id: u64) -> DecisionDetail {
     DecisionDetail {
         api_version: VERSION.to_owned(),
@@ -332,7 +333,7 @@ fn decision_of(id: u64) -> DecisionDetail {
     }
 }
 
-/// Decisions 1 to 5, two a page, and an audit of three pages, the second of which is broken.
+/// Serves decisions 1 to 5, two per page, and a three-page audit log whose second page is broken.
 fn paged(request: &str) -> Reply {
     if let Some(after) = request.strip_prefix("GET /v1/decisions?after=") {
         let after: u64 = after.parse().expect("a number");
@@ -479,13 +480,13 @@ fn several_servers_are_listed_and_mixed_versions_warned_of() {
     let versions = run(&["version", "--server", &server]);
     assert_eq!(code(&versions), 0, "{versions:?}");
     let told: Vec<&str> = stdout(&versions).lines().collect();
-    // Who is gone is of no version, and an Envoy has its own.
+    // Dead servers and Envoys do not count towards mixed versions.
     let expected = ["servers  0.1.0 (server-1, server-3), 0.2.0 (server-2)", "probers  0.1.0", "edges    0.2.0"];
     assert_eq!(told[1..4], expected, "{told:?}");
-    assert!(told[0].starts_with("tidegate ") && told[4].starts_with("! warning more than one version"), "{told:?}");
+    assert!(told[0].starts_with("tidegate ") && told[4].starts_with("! warning mixed versions"), "{told:?}");
 }
 
-/// One that is blocked, and one that nobody has read yet.
+/// One blocked database, and one whose record is not loaded yet.
 fn databases() -> Databases {
     let member = |name: &str, number, runs: &str| ReplicaLine {
         name: name.to_owned(),
@@ -528,14 +529,14 @@ fn a_blocked_database_is_told_with_every_reason_and_what_lifts_it() {
         "payroll  BLOCKED · epoch 4 · primary pg-a",
         "pg-b (1)",
         "12.0 s",
-        "pg-b lacks the last 12.0 s (limit 10.0 s); lifted when: the old primary comes back",
+        "pg-b lacks the last 12.0 s (limit 10.0 s); clears when: the old primary comes back",
         "ledger  unread",
     ] {
         assert!(stdout(&out).contains(words), "{words}: {}", stdout(&out));
     }
     let none = run(&["replicas", "other", "--server", &server]);
     assert_eq!(code(&none), 2, "{none:?}");
-    assert!(stderr(&none).contains("there is: payroll, ledger"), "{none:?}");
+    assert!(stderr(&none).contains("managed databases: payroll, ledger"), "{none:?}");
 }
 
 #[test]
@@ -647,7 +648,7 @@ fn what_if_is_asked_of_a_server_where_no_configuration_is_named() {
     assert!(code(&none) == 2 && stderr(&none).contains("--lose"), "{none:?}");
     let bad = run(&["plan", "--lose", "a b&c", "--server", &server]);
     assert!(code(&bad) == 2 && stderr(&bad).contains("PROVIDER/REGION"), "{bad:?}");
-    assert_eq!(asked.lock().expect("no panic").len(), 2, "what cannot be a place is not asked");
+    assert_eq!(asked.lock().expect("no panic").len(), 2, "an invalid location is not sent");
 }
 
 #[test]
@@ -670,6 +671,6 @@ fn a_word_on_a_providers_api_is_sent_and_one_of_three() {
         assert_eq!(code(&say(wrong)), 2, "{wrong:?}");
     }
     let region = run(&["provider", "api", "aws/us-east-1", "--well", "--reason", "x", "--server", &server]);
-    assert!(code(&region) == 2 && stderr(&region).contains("name `aws`"), "{region:?}");
-    assert_eq!(asked.lock().expect("no panic").len(), 2, "what is wrong is not sent");
+    assert!(code(&region) == 2 && stderr(&region).contains("use `aws`"), "{region:?}");
+    assert_eq!(asked.lock().expect("no panic").len(), 2, "invalid arguments are not sent");
 }

@@ -1,4 +1,4 @@
-//! What a server could say of members and verdicts, one of each case that exists: domain values in the API's own words.
+//! Sample member and verdict responses that cover every case, rendered from domain values.
 
 use tidegate_api::{Members, ServerLine, Verdicts, words};
 use tidegate_domain::*;
@@ -8,7 +8,7 @@ const NOW: Mono = Mono(100_000_000_000);
 const SINCE: Mono = Mono(39_000_000_000);
 
 fn example() -> Fleet {
-    tidegate_config::load_documents(tidegate_config::example_payroll()).expect("the example is well").fleet
+    tidegate_config::load_documents(tidegate_config::example_payroll()).expect("the example is valid").fleet
 }
 
 fn report(fleet: &Fleet, vantage: usize, references_reached: u8) -> VantageReport {
@@ -25,7 +25,7 @@ fn report(fleet: &Fleet, vantage: usize, references_reached: u8) -> VantageRepor
     }
 }
 
-/// Alive, suspect, down, never seen; a server, and somebody whom nobody configured.
+/// Members that are alive, suspect, down and never seen, plus servers and an unconfigured member.
 pub(crate) fn members() -> Members {
     let fleet = example();
     let name = |v: usize| fleet.vantages[v].name.as_str();
@@ -38,13 +38,13 @@ pub(crate) fn members() -> Members {
         _ => Err("it has not reported yet".to_owned()),
     };
     let mut members = Members { servers: servers(), ..words::members(&fleet, &heard, &reports, state, NOW) };
-    // The others are older than the question, or have not greeted yet.
+    // The other probers are too old to report a version or have not sent a handshake yet.
     let greeted = &mut members.members[0];
     (greeted.version, greeted.ahead_ms, greeted.ahead_error_ms) = ("0.1.0".to_owned(), Some(13), 2);
     members
 }
 
-/// The one that is asked, one that follows with another version and a clock of its own, one that is not heard, one that is gone.
+/// The queried server, a follower with another version and clock skew, an unreachable server and a dead one.
 fn servers() -> Vec<ServerLine> {
     let of = |number: u32, version: &str, state: &str, why_not: &str, ahead_ms: Option<i64>| ServerLine {
         name: format!("server-{number}"),
@@ -67,17 +67,17 @@ fn servers() -> Vec<ServerLine> {
     ]
 }
 
-/// One verdict of every health, on every kind of place, with one vote of every kind.
+/// Verdicts of every health and subject kind, with one vote of every kind.
 fn all_verdicts() -> Vec<Verdict> {
     use VoteKind::{CutOff, Down, OtherRevision, SelfDoubt, Slow, Stale, Unseen, Up, UserPath};
     let kinds = [Up, Slow, Down, Unseen, Stale, CutOff, SelfDoubt, OtherRevision, UserPath];
     let vote = |(v, kind): (usize, VoteKind)| {
-        // A new kind does not compile until it is in the list above.
+        // The exhaustive match is a reminder to add new kinds to the list above.
         let age = match kind {
             Up | Slow | UserPath | Down | Unseen | CutOff | SelfDoubt | OtherRevision => Some(Millis(250)),
             Stale => None,
         };
-        // More kinds than the example has vantages: the first speaks twice.
+        // There are more kinds than vantages, so the first vantage votes twice.
         Vote { vantage: VantageIx::from(v % 8), kind, age }
     };
     let votes: Vec<Vote> = kinds.into_iter().enumerate().map(vote).collect();
@@ -105,7 +105,7 @@ fn blame(region: u16, health: Health, slowness: Option<Slowness>) -> Blame {
     Blame { service, region, health, since: SINCE, seen: NOW, relapses: 0, against, edges, rate, slowness }
 }
 
-/// Everything that `why::findings` can say.
+/// A state that produces every finding of `why::findings`.
 fn all_findings() -> State {
     let cut = |vantage, cause| CutOff { vantage: VantageIx(vantage), since: SINCE, cause, well_since: None };
     let path = |from| PathFailure {

@@ -1,4 +1,4 @@
-//! `config diff`, `apply`, `history`, `rollback` against a server that answers as the test wants it.
+//! Tests of `config diff`, `apply`, `history` and `rollback` against a mock server.
 
 use crate::server::{Asked, Reply, start};
 use crate::{code, fleet, golden, run, shown, stderr, stdout};
@@ -8,7 +8,7 @@ fn json<T: serde::Serialize>(value: &T) -> Reply {
     Reply::Json(200, serde_json::to_string(value).expect("JSON"))
 }
 
-/// The example fleet, as a server that runs it says so.
+/// The example fleet as the active configuration.
 fn live() -> Configuration {
     let documents = tidegate_config::example_payroll();
     let document = |(name, text)| Document { name, text };
@@ -34,7 +34,7 @@ fn line(id: u64, stage: &str, why: &str) -> RolloutLine {
     }
 }
 
-/// `config apply` of a fleet with one more request a second, against a rollout that goes through `stages`.
+/// Runs `config apply` with a small capacity change, against a rollout that goes through `stages`.
 fn applied(more: &[&str], stages: Vec<fn() -> Reply>) -> (std::process::Output, Vec<String>) {
     let (server, asked) = start(move |n, request| match request {
         "GET /v1/config" => json(&live()),
@@ -102,7 +102,7 @@ fn a_widening_of_what_runs_stands_out() {
     assert_eq!(code(&out), 3, "{out:?}");
     let text = stdout(&out);
     assert!(text.starts_with("! WIDENS  payroll/eu: now permitted in BE too\n"), "{text}");
-    assert!(text.contains("WHEN ALL IS WELL") && text.contains("gcp/europe-west1"), "shares follow: {text}");
+    assert!(text.contains("NOW (ALL HEALTHY)") && text.contains("gcp/europe-west1"), "shares follow: {text}");
     let same = fleet(home.path(), "same", &[]);
     let out = run(&["config", "diff", shown(&same), "--server", &server]);
     assert_eq!((code(&out), stdout(&out)), (0, "no change\n"));
@@ -115,7 +115,7 @@ fn sent() -> Rollouts {
         line(6, "rolled back", "the edge refused it"),
         line(9, "taken", "the edge's requests fared as before, and all edges take it"),
     ];
-    // Sent again as it was.
+    // The same files were applied again.
     rollouts[3].documents = rollouts[1].documents.clone();
     rollouts[3].stands = true;
     Rollouts { api_version: VERSION.to_owned(), rollouts }
@@ -131,7 +131,7 @@ fn a_rollback_sends_what_stood_before_or_what_is_named() {
         let mut args = vec!["config", "rollback", "--reason", "it was better", "--server", &server];
         args.extend(named);
         let out = run(&args);
-        // It is what runs already: nothing is sent.
+        // It equals the active configuration, so nothing is sent.
         assert_eq!(code(&out), 0, "{out:?}");
         let documents = format!("GET /v1/config/rollouts/{wanted}/documents");
         assert_eq!(list(&asked), ["GET /v1/config/rollouts", &documents, "GET /v1/config"]);

@@ -1,17 +1,17 @@
-//! A server that answers what a test tells it to, on a port of its own. Owns just enough HTTP/1.1 for the command.
+//! A scripted mock server with just enough HTTP/1.1 for the CLI.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-/// What one request gets.
+/// The response to one request.
 pub(crate) enum Reply {
     Json(u16, String),
-    /// Lines of a stream, after which the connection is broken off.
+    /// Lines of a stream, after which the connection is dropped.
     Stream(String),
-    /// Lines of a stream that ends as it should.
+    /// Lines of a stream that ends cleanly.
     Lines(String),
-    /// Whoever asks is redirected there.
+    /// A redirect to this URL.
     Elsewhere(String),
     /// The connection is closed without an answer.
     Nothing,
@@ -20,8 +20,8 @@ pub(crate) enum Reply {
 /// `METHOD PATH` of every request so far.
 pub(crate) type Asked = Arc<Mutex<Vec<String>>>;
 
-/// Starts it; `answer` is given the number of the request, from 0, and `METHOD PATH`. Returns the address to give to
-/// `--server`. The thread ends with the test.
+/// Starts the server and returns its URL for `--server`. `answer` receives the zero-based request number and
+/// `METHOD PATH`. The thread ends with the test process.
 pub(crate) fn start(answer: impl Fn(usize, &str) -> Reply + Send + 'static) -> (String, Asked) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
@@ -42,7 +42,7 @@ pub(crate) fn start(answer: impl Fn(usize, &str) -> Reply + Send + 'static) -> (
     (address, asked)
 }
 
-/// Reads a whole request; answers one per connection.
+/// Reads one whole request. Each connection serves only one.
 fn request(stream: &TcpStream) -> Option<String> {
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
@@ -67,7 +67,7 @@ fn request(stream: &TcpStream) -> Option<String> {
 }
 
 fn reply(mut stream: TcpStream, reply: Reply) {
-    // The client may have left; a test then fails by what it sees, not here.
+    // The client may be gone. The test then fails on its own assertions.
     let _ = match reply {
         Reply::Json(status, body) => stream.write_all(
             format!(

@@ -1,7 +1,7 @@
-//! The alerts as they are to be told: each after its patience, and for a while after its end.
+//! State machine for the set of alerts to send: each fires after its rule's `for` delay and is reported as resolved for
+//! a while after it ends.
 //!
-//! A machine without IO. What is told is a level, not a line of messages: an Alertmanager that was away is told what stands when it
-//! comes back, and nothing is kept for it meanwhile.
+//! It holds current state rather than a queue, so an Alertmanager that reconnects simply receives the current alerts.
 
 use crate::alerting::found::Key;
 use crate::alerting::rules::Rule;
@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use tidegate_controller::Now;
 use tidegate_domain::{Millis, Mono, Wall};
 
-/// An alert that has ended is told as ended for so long: an Alertmanager ends it by itself after 5 min without a word.
+/// How long a resolved alert keeps being sent. Alertmanager resolves an alert itself after 5 min without an update.
 const ENDED: Millis = Millis(300_000);
-/// Of one rule so many alerts are told at the most, the oldest; one more counts the others.
+/// Maximum alerts sent per rule, oldest first. One extra alert counts the rest.
 pub(crate) const OF_ONE_RULE: usize = 50;
 
-/// One alert in the form of Alertmanager's API, version 2. It bears no beginning and no end while it stands: then the clock of the
-/// Alertmanager counts, whatever this machine's says.
+/// An alert in Alertmanager's v2 API format. A firing alert has no start or end time, so only Alertmanager's clock
+/// matters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Alert {
@@ -27,7 +27,7 @@ pub(crate) struct Alert {
 }
 
 impl Alert {
-    /// Which alert, and whether it stands: all but its words.
+    /// The alert's identity and firing state, without its annotations.
     pub(crate) fn state(&self) -> (&BTreeMap<&'static str, String>, &Option<String>) {
         (&self.labels, &self.ends_at)
     }
@@ -56,7 +56,7 @@ impl Board {
         self.rules.get(key.rule).map_or(Millis(0), |rule| rule.patience)
     }
 
-    /// What stands now.
+    /// Updates the set of active alerts.
     pub(crate) fn see(&mut self, mut found: BTreeMap<Key, String>, now: Now) {
         let mut standing = std::mem::take(&mut self.standing);
         standing.retain(|key, held| match (found.remove(key), held.ended) {
@@ -69,7 +69,7 @@ impl Board {
                 true
             }
             (None, None) => {
-                // What ended before its time was never told.
+                // An alert that ended before its delay elapsed was never sent.
                 let told = now.mono.since(held.since) >= self.patience(key);
                 held.ended = Some((now.mono, now.wall));
                 told
@@ -80,7 +80,7 @@ impl Board {
         self.standing = standing;
     }
 
-    /// What every Alertmanager is to know.
+    /// The alerts to send to every Alertmanager.
     pub(crate) fn alerts(&self, now: Mono) -> Vec<Alert> {
         let due = |(key, held): &(&Key, &Standing)| held.ended.is_some() || now.since(held.since) >= self.patience(key);
         let mut all: Vec<(&Key, &Standing)> = self.standing.iter().filter(due).collect();
@@ -92,7 +92,7 @@ impl Board {
             let more = rest.iter().filter(|(_, held)| held.ended.is_none()).count();
             if more > 0 {
                 let key = Key { rule: told[0].0.rule, labels: [("more", "yes".to_owned())].into() };
-                let words = format!("{more} more of these: `tidegate status` and `tidegate verdicts` tell them all");
+                let words = format!("{more} more like this; see `tidegate status` and `tidegate verdicts`");
                 alerts.push(self.alert(&key, &Standing { words, since: now, ended: None }));
             }
         }
@@ -112,7 +112,7 @@ impl Board {
     }
 }
 
-/// `2026-12-24T03:00:00Z`.
+/// Formats a time such as `2026-12-24T03:00:00Z`.
 fn date(at: Wall) -> String {
     let seconds = at.0.div_euclid(1_000);
     let (hour, minute) = (seconds.div_euclid(3_600).rem_euclid(24), seconds.div_euclid(60).rem_euclid(60));

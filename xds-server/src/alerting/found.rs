@@ -1,13 +1,13 @@
-//! Which alerts stand, by the loop's newest picture.
+//! Derives the active alerts from the controller's latest snapshot.
 
 use std::collections::BTreeMap;
 use tidegate_controller::{Model, Now, StoreState};
 use tidegate_domain::{Accused, Alarm, Fleet, Health, Millis, ProblemKind};
 
-/// A server that decides nothing for so long is silent, as the rule `TidegateServerSilent` says.
+/// A server with no cycle for this long is silent. Matches the rule `TidegateServerSilent`.
 const SILENT: Millis = Millis(15_000);
 
-/// What tells one alert from another.
+/// The identity of an alert.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     /// Name of the rule.
@@ -15,7 +15,7 @@ pub(crate) struct Key {
     pub(crate) labels: BTreeMap<&'static str, String>,
 }
 
-/// All that stands, each with a sentence.
+/// All active alerts, each with its message.
 pub(crate) fn found(model: &Model, databases: &[String], now: Now) -> BTreeMap<Key, String> {
     let mut all = BTreeMap::new();
     let mut tell = |rule, labels: Vec<(&'static str, String)>, words: String| {
@@ -36,17 +36,17 @@ pub(crate) fn found(model: &Model, databases: &[String], now: Now) -> BTreeMap<K
             tell("TidegateStoreAway", vec![], format!("the store does not answer: {words}"));
         }
         StoreState::Older { words } => {
-            tell("TidegateStoreNotWell", vec![], format!("the store has gone back: {words}"));
+            tell("TidegateStoreNotWell", vec![], format!("the store was rolled back: {words}"));
         }
     }
     if !databases.is_empty() {
         tell("TidegateDatabaseDown", vec![], databases.join("; "));
     }
     if model.nobody_drives() {
-        tell("TidegateNoDriver", vec![], "none of the Tidegate servers drives".to_owned());
+        tell("TidegateNoDriver", vec![], "no Tidegate server is the leader".to_owned());
     }
     if now.mono.since(model.cycled) > SILENT {
-        tell("TidegateServerSilent", vec![], "it runs no cycles: nothing is decided there".to_owned());
+        tell("TidegateServerSilent", vec![], "no planning cycles are running, so this server makes no decisions".to_owned());
     }
     if !model.intents.automation.safety.is_on(now.wall) {
         tell("TidegateSafetyAutomationOff", vec![], "safety moves are switched off".to_owned());
@@ -56,7 +56,7 @@ pub(crate) fn found(model: &Model, databases: &[String], now: Now) -> BTreeMap<K
 
 type Line = (&'static str, Vec<(&'static str, String)>, String);
 
-/// Providers that are down, and regions that are down alone.
+/// Alerts for providers that are down, and for down regions whose provider is not.
 fn places(model: &Model) -> Vec<Line> {
     let (fleet, findings) = (&model.fleet, model.findings());
     let down = || model.verdicts.iter().filter(|v| v.health == Health::Down);
@@ -79,7 +79,7 @@ fn places(model: &Model) -> Vec<Line> {
     lines.collect()
 }
 
-/// The rule that stands for an alarm, and what it is about.
+/// The alert rule and labels for an alarm.
 pub(crate) fn alarm(fleet: &Fleet, alarm: &Alarm) -> (&'static str, Vec<(&'static str, String)>) {
     let class = |class| ("class", fleet.class_name(class));
     let service = |at: usize| ("service", fleet.services[at].name.to_string());

@@ -1,8 +1,8 @@
-//! A server's own way to the people on call: what stands is told to Alertmanagers, also where Prometheus has died with its cloud.
+//! Sends the server's alarms directly to Alertmanagers, so that operators are paged even if Prometheus is down with its
+//! cloud.
 //!
-//! Owns which alert is which alarm, how long each is waited with, and the telling: a machine, and a shell that drives it. The names,
-//! severities and runbooks are those of the shipped alert rules, read from their file. Refuses to judge: what stands is the
-//! controller's word; and to reach people: that is Alertmanager's.
+//! A state machine maps the controller's alarms to alerts and applies their delays, and an I/O task delivers them.
+//! Names, severities and runbooks are read from the shipped alert rules.
 
 mod board;
 mod found;

@@ -1,4 +1,4 @@
-//! The shipped alert rules, as far as the server tells their alerts by itself: one catalogue for both ways.
+//! Parses the shipped Prometheus alert rules, so that the server and Prometheus send alerts from one catalogue.
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
@@ -7,11 +7,11 @@ use tidegate_domain::Millis;
 
 const SHIPPED: &str = include_str!("../../../deploy/prometheus/alerts.yml");
 
-/// What a rule says of its alert, whoever tells it.
+/// An alert's metadata, whether the server or Prometheus sends it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rule {
     pub(crate) severity: String,
-    /// It has to stand for so long.
+    /// The rule's `for` delay.
     pub(crate) patience: Millis,
     pub(crate) description: String,
     pub(crate) runbook: String,
@@ -43,7 +43,7 @@ struct Annotations {
     runbook: String,
 }
 
-/// All rules by the names of their alerts.
+/// All shipped rules, keyed by alert name.
 pub(crate) fn shipped() -> Result<BTreeMap<String, Rule>> {
     let file: File = serde_saphyr::from_str(SHIPPED).context("the shipped alert rules")?;
     file.groups.into_iter().flat_map(|group| group.rules).map(rule).collect()

@@ -1,4 +1,5 @@
-//! Flags, connections, and how each Alertmanager does. Every one is told by itself: one that hangs keeps no other from hearing.
+//! Alertmanager flags, delivery and delivery status. Each Alertmanager has its own task, so one that hangs does not
+//! delay the others.
 
 use crate::alerting::board::{Alert, Board};
 use crate::alerting::found::found;
@@ -18,65 +19,64 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-/// The picture is looked at so often.
+/// Interval between polls of the controller's snapshot.
 const LOOK: Duration = Duration::from_millis(500);
-/// What stands is told again so often, also where nothing does: so it is known beforehand whether an alert would be taken. An
-/// Alertmanager ends an alert by itself after five minutes without a word.
+/// Resend interval. Even an empty list is sent, so that delivery failures show before an alert is needed. Alertmanager
+/// resolves an alert after five minutes without an update.
 const REPEAT: Duration = Duration::from_secs(30);
-/// An answer may take so long.
+/// Request timeout.
 const ANSWER: Duration = Duration::from_secs(5);
-/// Between two attempts at one that does not answer, at the least and at the most.
+/// Minimum and maximum retry delay.
 const AGAIN: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
 
-/// Flags of a program that pages.
+/// Alertmanager flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 #[group(id = "paging")]
 pub(crate) struct Access {
-    /// An Alertmanager that is told of every alarm, beside what Prometheus tells it: http://HOST:9093 or https://. Say it once for
-    /// each; divided by commas in the environment.
+    /// Alertmanager to send alarms to directly, in addition to Prometheus: http://HOST:9093 or https://HOST:9093.
+    /// Repeat for several, or separate with commas.
     #[arg(long = "alertmanager", value_name = "URL", env = "TIDEGATE_ALERTMANAGER", value_delimiter = ',')]
     pub alertmanagers: Vec<String>,
-    /// Certificates of the authorities that are trusted to say who an Alertmanager is, instead of the system's.
+    /// CA certificates for verifying Alertmanagers, instead of the system roots.
     #[arg(long, value_name = "FILE")]
     pub alertmanager_ca: Option<PathBuf>,
-    /// `USER:PASSWORD` for the Alertmanagers on one line, mode 0600.
+    /// File (mode 0600) with one line, `USER:PASSWORD`, for Alertmanager basic authentication.
     #[arg(long, value_name = "FILE")]
     pub alertmanager_user: Option<PathBuf>,
 }
 
-/// What the files hold now, ready for use.
+/// An HTTP client and credentials built from the files' current contents.
 struct Client {
     http: reqwest::Client,
     user: Option<(String, String)>,
 }
 
 impl Access {
-    /// Refuses flags that cannot work, and files that cannot be read.
+    /// Validates the flags and reads the files they name.
     ///
     /// # Errors
-    /// Names flag or file, and the mend.
+    /// Names the flag or file and how to fix it.
     pub(crate) fn check(&self, insecure_plaintext: bool) -> Result<()> {
         for address in &self.alertmanagers {
-            let form = "write https://HOST:9093, or http:// on this machine";
+            let form = "use https://HOST:9093, or http:// for this host";
             let url = Url::parse(address).with_context(|| format!("--alertmanager {address}: {form}"))?;
             ensure!(matches!(url.scheme(), "http" | "https") && url.has_host(), "--alertmanager {address}: {form}");
             if !url.username().is_empty() || url.password().is_some() {
                 bail!(
-                    "--alertmanager {}: user and password stand in --alertmanager-user FILE",
+                    "--alertmanager {}: put the user and password in --alertmanager-user FILE",
                     url.host_str().unwrap_or("")
                 );
             }
             ensure!(
                 url.scheme() == "https" || is_near(address) || insecure_plaintext,
-                "--alertmanager {address}: plain text would leave this machine: write https://, or say --insecure-plaintext where \
-                 the network itself is trusted"
+                "--alertmanager {address}: plaintext to another host; use https://, or --insecure-plaintext on a trusted network"
             );
         }
         if self.alertmanagers.is_empty() { Ok(()) } else { self.client().map(|_| ()) }
     }
 
     fn client(&self) -> Result<Client> {
-        // Whoever sends elsewhere has not taken the alerts: a page for people to log in must not pass for an answer.
+        // Do not follow redirects: a login page must not count as successful delivery.
         let http = reqwest::Client::builder().no_proxy().timeout(ANSWER).redirect(reqwest::redirect::Policy::none());
         let authorities = match &self.alertmanager_ca {
             Some(file) => {
@@ -86,7 +86,7 @@ impl Access {
                 ensure!(!found.is_empty(), "{shown} holds no certificate");
                 Some(found)
             }
-            // Plain text needs none, and not every machine has any.
+            // Plaintext needs no root certificates, and some hosts have none.
             None if self.alertmanagers.iter().all(|a| a.starts_with("http://")) => Some(vec![]),
             None => None,
         };
@@ -94,21 +94,21 @@ impl Access {
         let user = self.alertmanager_user.as_deref().map(|file| {
             let text = secret::read(file).context("--alertmanager-user")?;
             let pair = text.trim().split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
-            pair.with_context(|| format!("--alertmanager-user {} is no USER:PASSWORD", file.display()))
+            pair.with_context(|| format!("--alertmanager-user {} must contain USER:PASSWORD", file.display()))
         });
-        Ok(Client { http: http.build().context("no HTTP client for the Alertmanagers")?, user: user.transpose()? })
+        Ok(Client { http: http.build().context("cannot create the HTTP client for Alertmanager")?, user: user.transpose()? })
     }
 }
 
-/// How one Alertmanager does.
+/// Delivery status of one Alertmanager.
 #[derive(Debug)]
 struct Line {
     address: String,
-    /// Why it does not take alerts, and since when.
+    /// The start time and cause of the current delivery failure.
     fault: Mutex<Option<(Mono, String)>>,
 }
 
-/// The Alertmanagers of a server, and whether they take what they are told.
+/// A server's Alertmanagers and their delivery status.
 #[derive(Debug)]
 pub(crate) struct Paging {
     server: String,
@@ -118,19 +118,19 @@ pub(crate) struct Paging {
 }
 
 impl Paging {
-    /// Nothing is told yet.
+    /// Creates the sender. Nothing is sent until [`Self::run`].
     #[must_use]
     pub(crate) fn new(server: &str, access: &Access, clock: fn() -> Now) -> Self {
         let since = clock().mono;
         let line = |address: &String| Line {
             address: address.trim_end_matches('/').to_owned(),
-            fault: Mutex::new(Some((since, "it was not asked yet".to_owned()))),
+            fault: Mutex::new(Some((since, "not contacted yet".to_owned()))),
         };
         let lines = access.alertmanagers.iter().map(line).collect();
         Self { server: server.to_owned(), access: access.clone(), clock, lines }
     }
 
-    /// Each Alertmanager, for `tidegate check`.
+    /// The status of each Alertmanager, for `tidegate check`.
     #[must_use]
     pub(crate) fn pagers(&self) -> Vec<Pager> {
         let now = (self.clock)().mono;
@@ -142,24 +142,24 @@ impl Paging {
         self.lines.iter().map(pager).collect()
     }
 
-    /// The part of a metrics page about them, in Prometheus's text form.
+    /// Renders the delivery metric in Prometheus text format.
     #[must_use]
     pub(crate) fn page(&self) -> String {
         let (name, failing) =
             ("tidegate_alertmanagers_failing", self.pagers().iter().filter(|p| p.fault.is_some()).count());
         format!(
-            "# HELP {name} Alertmanagers that do not take this server's alerts.\n# TYPE {name} gauge\n{name} {failing}\n"
+            "# HELP {name} Alertmanagers that are not accepting this server's alerts.\n# TYPE {name} gauge\n{name} {failing}\n"
         )
     }
 
-    /// Tells every Alertmanager what stands in the newest picture, for as long as the program runs. Beside the picture
-    /// comes a sentence for each database that takes no writes.
+    /// Sends the active alerts to every Alertmanager until the program exits. `model` returns the latest snapshot and
+    /// one message per database that is not accepting writes.
     ///
     /// # Errors
-    /// When the shipped rules cannot be read.
+    /// Fails if the shipped rules cannot be parsed.
     pub(crate) async fn run(self: Arc<Self>, model: impl Fn() -> Option<(Arc<Model>, Vec<String>)>) -> Result<()> {
         if self.lines.is_empty() {
-            // Nobody is to be told; a part of the server that ended would end the server.
+            // There is nothing to send, but returning would stop the server.
             return std::future::pending().await;
         }
         let mut board = Board::new(self.server.clone(), rules::shipped()?);
@@ -178,7 +178,7 @@ impl Paging {
             }
             let next = board.alerts(now.mono);
             out.send_if_modified(|held| {
-                // Words change with every vote: they go along with the next repetition.
+                // Messages change with every vote, so they wait for the next resend.
                 let same = held.iter().map(Alert::state).eq(next.iter().map(Alert::state));
                 *held = next;
                 !same
@@ -198,12 +198,12 @@ impl Paging {
             self.judge(line, told);
             if well {
                 delays = backoff.build();
-                // Whatever comes first: news, or the time to say it again.
+                // Wait for a change or the resend interval.
                 if let Ok(Err(_)) = timeout(REPEAT, alerts.changed()).await {
                     return;
                 }
             } else {
-                // Files that were renewed count from the next attempt on.
+                // Rebuild the client, so that the next attempt uses renewed files.
                 client = None;
                 sleep(delays.next().unwrap_or(AGAIN[1])).await;
             }
@@ -234,12 +234,12 @@ impl Paging {
         match told {
             Ok(()) => {
                 if fault.take().is_some() {
-                    tracing::info!(address, "the Alertmanager takes alerts");
+                    tracing::info!(address, "Alertmanager is accepting alerts");
                 }
             }
             Err(why) => {
                 if fault.as_ref().is_none_or(|(_, before)| *before != why) {
-                    tracing::warn!(address, "the Alertmanager does not take alerts: {why}");
+                    tracing::warn!(address, "Alertmanager is not accepting alerts: {why}");
                 }
                 let since = fault.as_ref().map_or(now, |(since, _)| *since);
                 *fault = Some((since, why));

@@ -1,4 +1,4 @@
-//! What is told of many alarms and in what order, flags, and Alertmanagers that hang, refuse or read.
+//! Tests of alert delays and limits, flag validation, and delivery to failing Alertmanagers.
 
 use crate::alerting::board::{Alert, Board, OF_ONE_RULE};
 use crate::alerting::found::Key;
@@ -31,7 +31,7 @@ fn see(board: &mut Board, classes: std::ops::Range<usize>, ms: u64) -> Vec<Alert
     board.alerts(at(ms).mono)
 }
 
-/// Whatever the server tells has a rule of the same name, whose words need no templates, and whose runbook is there.
+/// Every alert that the server sends has a rule of the same name, a description without templates, and a runbook.
 #[test]
 fn every_alert_has_its_rule_and_its_runbook() {
     let (rules, root) = (shipped().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
@@ -44,7 +44,7 @@ fn every_alert_has_its_rule_and_its_runbook() {
     }
 }
 
-/// As the rule `TidegateShedding` says: 15 s.
+/// The rule `TidegateShedding` has a 15 s delay.
 #[test]
 fn an_alert_is_told_after_its_patience_and_then_as_ended() {
     let mut board = board();
@@ -57,9 +57,9 @@ fn an_alert_is_told_after_its_patience_and_then_as_ended() {
     assert_eq!(told[0].annotations["runbook"], "docs/runbooks/shedding.md");
     let ended = see(&mut board, 0..0, 20_000);
     assert_eq!(ended[0].ends_at.as_deref(), Some("2027-01-15T08:00:20Z"));
-    assert_eq!(see(&mut board, 0..0, 319_000).len(), 1, "whoever was away hears of its end");
+    assert_eq!(see(&mut board, 0..0, 319_000).len(), 1, "a reconnecting Alertmanager learns that it resolved");
     assert!(see(&mut board, 0..0, 320_000).is_empty());
-    // What comes back begins anew, and what never lasted was never told.
+    // A recurring alert restarts its delay, and one that ends during the delay is never sent.
     assert!(see(&mut board, 0..1, 400_000).is_empty() && see(&mut board, 0..0, 414_000).is_empty());
 }
 
@@ -72,7 +72,7 @@ fn thousands_of_alerts_are_the_oldest_and_a_count() {
     let told = see(&mut board, 0..9_000, 16_000);
     assert_eq!(told.len(), OF_ONE_RULE + 1);
     let old = |alert: &&Alert| alert.labels.get("class").is_some_and(|c| (500..550).any(|n| *c == format!("c{n}")));
-    assert_eq!(told.iter().filter(old).count(), OF_ONE_RULE, "who was told of stays told of");
+    assert_eq!(told.iter().filter(old).count(), OF_ONE_RULE, "alerts already sent keep being sent");
     let more = told.last().unwrap();
     assert!(more.labels["more"] == "yes" && more.annotations["summary"].contains("8950 more"), "{more:?}");
 }
@@ -103,7 +103,7 @@ fn flags_that_cannot_work_are_refused_with_the_mend() {
     assert!(format!("{:#}", user.check(false).unwrap_err()).contains("/nowhere"));
 }
 
-/// Answers every request with 200, or while it is `ill` with 503; counts what it took.
+/// A fake Alertmanager that returns 200, or 503 while `ill` is set, and counts accepted requests.
 async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, ill, taken) = (listener.local_addr().unwrap(), Arc::new(AtomicBool::new(true)), Arc::default());
@@ -113,7 +113,7 @@ async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
             let (mut part, mut asked) = ([0; 4_096], Vec::new());
             while let Ok(read @ 1..) = stream.read(&mut part).await {
                 asked.extend_from_slice(&part[..read]);
-                // Head and body may come apart; nothing stands, so that the body is an empty list.
+                // Headers and body may arrive separately. No alert is active, so the body is an empty list.
                 if !asked.ends_with(b"[]") {
                     continue;
                 }
@@ -129,7 +129,7 @@ async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
     (format!("http://{address}/"), ill, taken)
 }
 
-/// As `main` does for the program.
+/// Installs the crypto provider, as `main` does.
 fn crypto() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
@@ -156,7 +156,7 @@ async fn one_that_hangs_keeps_no_other_from_hearing_and_each_is_named() {
     assert!(paging.page().ends_with("\ntidegate_alertmanagers_failing 2\n"), "{}", paging.page());
     ill.store(false, Ordering::Relaxed);
     until(&|f| f[1].is_none()).await;
-    assert_eq!(taken.load(Ordering::Relaxed), 1, "also where nothing stands");
+    assert_eq!(taken.load(Ordering::Relaxed), 1, "an empty list is sent too");
     until(&|f| f[0].as_ref().is_some_and(|why| why.contains("timed out"))).await;
     assert!(faults()[1].is_none() && !running.is_finished());
     running.abort();

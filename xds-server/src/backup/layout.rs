@@ -1,8 +1,8 @@
-//! The layout of what servers keep, and the way from an older one to this build's: a backup first, then step by step.
+//! Migrates the store's layout to this build's version: a backup first, then one step at a time.
 //!
-//! A build reads the layout before its own too, so that an upgrade goes server by server: the last one to be renewed brings the store up.
-//! Every portion of a step is a transaction that holds only under the layout from which it starts: one that is broken off goes on, and
-//! two servers that begin at once do it once.
+//! A build also reads the previous layout, so servers can be upgraded one by one, and the last one migrates the store.
+//! Each batch of a step is conditional on the step's starting layout, so an interrupted migration resumes and
+//! concurrent ones apply it only once.
 
 use crate::backup::Fault;
 use std::fs::{self, File};
@@ -11,29 +11,30 @@ use tidegate_controller::keys::{self, LAYOUT_NOW};
 use tidegate_store::record::BackupHead;
 use tidegate_store::{Condition, Op, Store, Txn};
 
-/// One step upwards.
+/// One migration step.
 struct Step {
     to: u32,
-    /// The next portion of what changes; none: all has changed. Asked again after each, also by another server.
+    /// Returns the next batch of changes, or none when the step is complete. Called again after each batch, possibly by
+    /// another server.
     next: fn(&dyn Store) -> Result<Vec<Op>, Fault>,
 }
 
-/// From the first layout to this build's, one by one. What was kept before there was a number is layout 0: nothing in it changes, but
-/// that from now on it has one, which older programs are refused by.
+/// All steps in order. Unversioned stores are layout 0. The first step only adds the version, which locks out older
+/// builds.
 const STEPS: &[Step] = &[Step { to: 1, next: |_| Ok(Vec::new()) }];
 
-/// What became of it.
+/// The result of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Brought {
-    /// It has this build's layout.
+    /// The store already has this build's layout.
     Stands,
-    /// It keeps this older one, which this build reads too: there was no folder for a backup.
+    /// The store keeps this older layout, which this build can read, because no backup folder was given.
     Left(u32),
-    /// It was brought up from this layout; the backup of before lies there.
+    /// The store was migrated from this layout, after a backup to this path.
     Up(u32, PathBuf),
 }
 
-/// The layout that a store has; none: there is nothing in it.
+/// Returns the store's layout, or `None` if it is empty.
 ///
 /// # Errors
 /// When the store does not answer.
@@ -42,12 +43,12 @@ pub fn layout(store: &dyn Store) -> Result<Option<u32>, Fault> {
     if number.is_some() || store.get(keys::END)?.is_some() { Ok(Some(number.unwrap_or(0))) } else { Ok(None) }
 }
 
-/// Brings the store to this build's layout. Where something has to change, a backup is written to `folder` first; without one it stays
-/// as it is.
+/// Migrates the store to this build's layout, after writing a backup to `folder`. Without a folder, an older layout is
+/// left as it is.
 ///
 /// # Errors
-/// [`Fault::Newer`]: a newer build keeps it, nothing was changed. When the backup cannot be written: nothing was changed. When the store
-/// fails: the same call goes on.
+/// [`Fault::Newer`] when a newer build wrote the store, or when the backup cannot be written: nothing was changed. When
+/// the store fails: call again to resume.
 pub fn bring_up(store: &dyn Store, folder: Option<&Path>, head: &BackupHead) -> Result<Brought, Fault> {
     climb(store, folder, head, (LAYOUT_NOW, STEPS))
 }
@@ -59,7 +60,7 @@ fn climb(
     (last, steps): (u32, &[Step]),
 ) -> Result<Brought, Fault> {
     let Some(found) = layout(store)? else {
-        // New, or another server begins it at the same time with the same number.
+        // The store is new. Another server may be initialising it with the same version.
         store.txn(Txn::of(vec![Op::put(keys::LAYOUT, last.to_be_bytes())]).when(keys::LAYOUT, Condition::Absent))?;
         return Ok(Brought::Stands);
     };
@@ -82,7 +83,7 @@ fn climb(
             if done {
                 ops.push(Op::put(keys::LAYOUT, step.to.to_be_bytes()));
             }
-            // Where it does not hold another server was quicker: it has done this step to its end.
+            // If the condition fails, another server has already completed this step.
             if !store.txn(Txn::of(ops).when(keys::LAYOUT, stands()))?.succeeded || done {
                 break;
             }
@@ -91,7 +92,7 @@ fn climb(
     Ok(Brought::Up(found, file))
 }
 
-/// A backup under a name of its own, whole or not there.
+/// Atomically writes a backup under a unique name.
 fn backup(store: &dyn Store, folder: &Path, head: &BackupHead, found: u32) -> Result<PathBuf, Fault> {
     fs::create_dir_all(folder)?;
     let file = folder.join(format!("layout-{found}-{}.backup", head.at.0));
@@ -116,7 +117,7 @@ mod tests {
         BackupHead { at: Wall(1_700_000_000_000), version: "0.2.0".to_owned() }
     }
 
-    /// As a build without a number left it, with 250 keys that a later layout wants elsewhere.
+    /// An unversioned store with 250 keys that a later layout moves.
     fn old() -> Memory {
         let store = Memory::new(Hand::default().clock(), 8);
         let end = keys::encode_end(&Link { sequence: 0, hash: [0; 32] });
@@ -128,11 +129,11 @@ mod tests {
     }
 
     thread_local! {
-        /// Portions until the store fails; -1: it never does.
+        /// Batches until the injected failure. -1 means never.
         static LEFT: Cell<i32> = const { Cell::new(-1) };
     }
 
-    /// Moves what stands under `old/`, forty keys at a time.
+    /// Moves the keys under `old/`, forty at a time.
     fn moves(store: &dyn Store) -> Result<Vec<Op>, Fault> {
         if LEFT.replace(LEFT.get() - 1) == 0 {
             return Err(Fault::Io(std::io::Error::other("killed here")));

@@ -1,7 +1,7 @@
-//! A store as one file: written while servers go on, and restored into a store that is empty, of whatever kind.
+//! Backs up a running store to one file, and restores it into an empty store of any backend.
 //!
-//! Owns what goes along, and how far counters are lifted afterwards. Refuses to write over anything, and to leave a store that looks
-//! whole before it is.
+//! A restore advances the counters past any value issued since the backup. It never overwrites existing data, and a
+//! partly restored store cannot be used.
 
 pub mod layout;
 
@@ -28,8 +28,8 @@ use tokio::sync::mpsc;
 const ROWS: usize = 256;
 /// Blobs read at a time.
 const BLOBS: usize = 8;
-/// Counters of a restored store go on at the time of day in these, since 1970: no counter rises faster, so that it is above whatever
-/// was given out since the backup was made, and since an earlier restore of it.
+/// A restored store's counters resume at the time since 1970 in this unit. No counter rises faster, so that exceeds any
+/// value issued since the backup or since an earlier restore of it.
 const TICK: Millis = Millis(100);
 
 /// Why a store could not be backed up or restored.
@@ -41,13 +41,14 @@ pub enum Fault {
     /// The backup cannot be written.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The store did not answer. A restore may be half done: no server starts on it, and the same call goes on.
+    /// The store did not answer. A restore may be partly done: no server starts on it, and the same call can be
+    /// retried.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// What the store holds is damaged.
+    /// The stored data is damaged.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// A newer build keeps it. Nothing was changed.
+    /// The store was written by a newer build. Nothing was changed.
     #[error(
         "the store has layout {found}, this build knows {known}: use the newer build, or restore a backup of before"
     )]
@@ -57,10 +58,10 @@ pub enum Fault {
         /// Layout known.
         known: u32,
     },
-    /// There is something in the store. Nothing was changed.
+    /// The store is not empty. Nothing was changed.
     #[error("the store is not empty: name a new directory or another prefix, or put the old one aside first")]
     NotEmpty,
-    /// The store did not answer the last write of a restore, and cannot be asked whether it kept it.
+    /// The last write of a restore went unanswered, and its outcome cannot be read.
     #[error(
         "{0}. Only the last step was under way: run the same again; if it then says that the store is not empty, that step was done and \
          all is restored"
@@ -68,16 +69,16 @@ pub enum Fault {
     Doubt(StoreError),
 }
 
-/// What a store was restored to.
+/// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// What the backup said of itself.
+    /// The backup's header.
     pub head: BackupHead,
-    /// Entries of the journal, the one that tells of the restore included.
+    /// Number of journal entries, including the one that records the restore.
     pub entries: u64,
-    /// Generation of the plan that stands: as the backup knew it, and from now on. None: no plan was committed yet.
+    /// The plan's generation in the backup and after the restore. `None` if no plan was committed.
     pub generation: Option<(u64, u64)>,
-    /// The same of the term.
+    /// The term in the backup and after the restore.
     pub term: (u64, u64),
 }
 
@@ -86,21 +87,21 @@ impl fmt::Display for Restored {
         let Self { head, entries, generation, term } = self;
         writeln!(f, "restored a backup by version {}: {entries} entries of the journal", head.version)?;
         if let Some((was, is)) = generation {
-            writeln!(f, "plan {was} stands as generation {is}, so that every edge takes it")?;
+            writeln!(f, "plan {was} is now generation {is}, so that every edge takes it")?;
         }
         write!(f, "terms go on at {} ({} in the backup); start the servers now", term.1, term.0)
     }
 }
 
-/// Whether a key belongs to the state: not what lives only as long as a server.
+/// Whether a key is durable state, and not tied to a running server or restore.
 fn lasts(key: &str) -> bool {
     ![keys::DRIVER, keys::RESTORING].contains(&key) && !key.starts_with(keys::SERVERS)
 }
 
-/// Writes all that `snapshot` holds to `out`, but what belongs to servers that live.
+/// Writes `snapshot` to `out`, omitting keys tied to running servers.
 ///
 /// # Errors
-/// When the store or `out` fail: then the backup has no end, and nobody takes it for one.
+/// When the store or `out` fail. The backup then lacks its trailer and is rejected by readers.
 pub fn write(snapshot: &dyn Snapshot, head: &BackupHead, out: impl Write) -> Result<(), Fault> {
     let mut out = BackupWriter::begin(out, head)?;
     let mut after = None;
@@ -126,11 +127,11 @@ pub fn write(snapshot: &dyn Snapshot, head: &BackupHead, out: impl Write) -> Res
     Ok(())
 }
 
-/// Bytes that go out at once, and how many such pieces wait for a slow reader.
+/// Chunk size for streaming, and the number of chunks buffered for a slow reader.
 const PIECE: usize = 64 * 1024;
 const PIECES: usize = 16;
 
-/// The same in pieces, made on a thread of its own as fast as they are taken. A failure is the last thing that comes.
+/// Streams a backup in chunks from its own thread, at the reader's pace. An error is always the last item.
 #[must_use]
 pub fn pieces(store: Arc<dyn Store>, head: BackupHead) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (send, pieces) = mpsc::channel(PIECES);
@@ -138,7 +139,7 @@ pub fn pieces(store: Arc<dyn Store>, head: BackupHead) -> mpsc::Receiver<io::Res
         let out = io::BufWriter::with_capacity(PIECE, Pipe(send.clone()));
         let written = store.snapshot().map_err(Fault::from).and_then(|snapshot| write(&*snapshot, &head, out));
         if let Err(fault) = written {
-            tracing::warn!("a backup was broken off: {fault}");
+            tracing::warn!("a backup was aborted: {fault}");
             let _ = send.blocking_send(Err(io::Error::other(fault)));
         }
     });
@@ -148,7 +149,7 @@ pub fn pieces(store: Arc<dyn Store>, head: BackupHead) -> mpsc::Receiver<io::Res
 struct Pipe(mpsc::Sender<io::Result<Vec<u8>>>);
 impl Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "whoever asked for it has gone");
+        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the backup's reader has gone");
         self.0.blocking_send(Ok(bytes.to_vec())).map_err(gone)?;
         Ok(bytes.len())
     }
@@ -157,7 +158,7 @@ impl Write for Pipe {
     }
 }
 
-/// Cut so that each portion is one transaction.
+/// Splits keys into batches that each fit one transaction.
 fn portions(keys: impl Iterator<Item = (String, Vec<u8>)>) -> Vec<Vec<(String, Vec<u8>)>> {
     let (mut portions, mut bytes) = (vec![Vec::new()], 0);
     for (key, value) in keys {
@@ -175,15 +176,16 @@ fn portions(keys: impl Iterator<Item = (String, Vec<u8>)>) -> Vec<Vec<(String, V
     portions
 }
 
-/// Restores a backup into an empty `store`. `now` is the time of day.
+/// Restores a backup into an empty `store`. `now` is the wall-clock time.
 ///
-/// Generation and term go on far above whatever may have been given out since the backup was made, so that edges take what comes
-/// and no driver of before can write. A restore that is broken off leaves a store on which no server starts, and begins anew.
+/// Generation and term resume far above any value issued since the backup, so that edges accept new plans and no
+/// earlier leader can write. After an interrupted restore no server starts on the store, and the restore must be run
+/// again.
 ///
 /// # Errors
-/// When the backup is not whole, or the store is not empty: nothing was changed. When the store fails.
+/// When the backup is damaged or the store is not empty, in which case nothing was changed. When the store fails.
 pub fn restore(mut input: impl Read + Seek, store: &dyn Store, now: Wall) -> Result<Restored, Fault> {
-    // Once to the end first: a damaged backup must not be found out halfway.
+    // Verify the whole backup first, so that damage is not discovered halfway.
     let head = each(&mut input, |_| Ok(()))?;
     input.seek(SeekFrom::Start(0))?;
     begin(store)?;
@@ -198,7 +200,7 @@ pub fn restore(mut input: impl Read + Seek, store: &dyn Store, now: Wall) -> Res
     lift(store, head, now)
 }
 
-/// The same from a file, or from a copy of the directory of an embedded store; `version` is the program's.
+/// Restores from a backup file, or from a copy of an embedded store's directory. `version` is the software version.
 ///
 /// # Errors
 /// Those of [`restore`]; when the copy cannot be opened.
@@ -226,12 +228,12 @@ fn each(input: impl Read, mut take: impl FnMut(BackupPart) -> Result<(), Fault>)
 /// Marks a store that was found empty.
 fn mark(store: &dyn Store, found: &dyn Snapshot) -> Result<(), Fault> {
     let mark = Txn::of(vec![Op::put(keys::RESTORING, "")]);
-    // A server may have begun there since.
+    // A server may have started on it meanwhile.
     let mark = mark.when(keys::END, Condition::Absent).when(keys::TERM, Condition::Absent);
     if found.rows("", 1)?.is_empty() && store.txn(mark)?.succeeded { Ok(()) } else { Err(Fault::NotEmpty) }
 }
 
-/// Marks the store, and takes away what a restore before left behind.
+/// Marks the store as being restored, and deletes leftovers of an interrupted restore.
 fn begin(store: &dyn Store) -> Result<(), Fault> {
     if store.get(keys::RESTORING)?.is_none() {
         mark(store, &*store.snapshot()?)?;
@@ -248,30 +250,30 @@ fn begin(store: &dyn Store) -> Result<(), Fault> {
 }
 
 fn lifted(counter: u64, made: Wall, now: Wall) -> u64 {
-    // A clock that was set back must not take the counters along.
+    // A clock that was set back must not lower the counters.
     let ticks = u64::try_from(made.max(now).0).unwrap_or(0) / TICK.0;
     ticks.max(counter + 1)
 }
 
-/// Lifts the number of each server's last start by the backup's age. Two restores of one backup would else number the next start
-/// alike, and gossip takes a number once.
+/// Advances each server's start number by the backup's age. Otherwise two restores of one backup would reuse a start
+/// number, which gossip accepts only once.
 fn lift_starts(store: &dyn Store, age: Millis, now: Wall) -> Result<(), Fault> {
     for (key, row) in store.range(keys::START)?.1 {
         let Ok(start) = row.value.try_into().map(u64::from_be_bytes) else { continue };
-        // The copy of a directory has no age.
+        // A directory copy has no age.
         let start = start.saturating_add(age.0).max(u64::try_from(now.0).unwrap_or(0));
         store.txn(Txn::of(vec![Op::put(key, start.to_be_bytes())]))?;
     }
     Ok(())
 }
 
-/// Lifts the counters, tells the journal, and takes the mark away: in one transaction.
+/// In one transaction, advances the counters, journals the restore and removes the marker.
 fn lift(store: &dyn Store, head: BackupHead, now: Wall) -> Result<Restored, Fault> {
     let term = persist::term(store)?;
     let term = (term, lifted(term, head.at, now));
     let mut puts = BTreeMap::from([(keys::TERM.to_owned(), term.1.to_be_bytes().to_vec())]);
     if !store.range(DATABASES)?.1.is_empty() {
-        // The records may name primaries of before: all that their members were told by this store is void.
+        // The records may name former primaries, so invalidate everything that this store issued to database members.
         puts.insert(INCARNATION.to_owned(), term.1.to_be_bytes().to_vec());
     }
     let mut generation = None;
@@ -287,7 +289,7 @@ fn lift(store: &dyn Store, head: BackupHead, now: Wall) -> Result<Restored, Faul
         puts.insert(keys::PLAN.to_owned(), chunked.root.0.to_vec());
     }
     let stands =
-        generation.map_or("no plan had been made".to_owned(), |(was, is)| format!("plan {was} stands as {is}"));
+        generation.map_or("no plan had been made".to_owned(), |(was, is)| format!("plan {was} is now generation {is}"));
     let alarm =
         format!("the store was restored from a backup; {stands}; what was decided after the backup is not on record");
     let event = Event {
@@ -310,7 +312,7 @@ fn lift(store: &dyn Store, head: BackupHead, now: Wall) -> Result<Restored, Faul
     Ok(Restored { head, entries: entry.sequence, generation, term })
 }
 
-/// The last step got no answer, and the next read settles it. Where it was not kept, or nobody can say, that is told by `error`.
+/// Resolves an unanswered last write by reading. Returns `error` if the write was lost or the read fails.
 fn was_lifted(store: &dyn Store, term: u64, error: StoreError) -> Result<(), Fault> {
     let Ok(rows) = store.get_all(&[keys::TERM, keys::RESTORING]) else { return Err(Fault::Doubt(error)) };
     let stands = rows.into_iter().map(|row| row.map(|row| row.value)).eq([Some(term.to_be_bytes().to_vec()), None]);

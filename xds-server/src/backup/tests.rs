@@ -1,4 +1,4 @@
-//! A store, its backup, and what may go wrong between them.
+//! Tests backup and restore, including their failure modes.
 
 use super::*;
 use std::io::Cursor;
@@ -35,7 +35,7 @@ fn backup(store: &dyn Store) -> Vec<u8> {
     bytes
 }
 
-/// The fixture is a backup that commit 3ed9be9 wrote after its demo: an outage, a recovery and a drain.
+/// The fixture is a backup written by commit 3ed9be9 after its demo: an outage, a recovery and a drain.
 #[test]
 fn released_backup_opens_verifies_and_replays_identically() {
     use tidegate_controller::history;
@@ -70,7 +70,7 @@ fn what_lasts_comes_back_and_counters_go_on_above() {
     for gone in [keys::DRIVER, &format!("{}one", keys::SERVERS), "leased", keys::TERM] {
         was.remove(gone);
     }
-    // What the restore itself wrote.
+    // Exclude what the restore itself wrote.
     assert_eq!(is.remove(keys::TERM), Some(ticks.to_be_bytes().to_vec()));
     assert!(is.remove(keys::END).is_some() && is.insert(keys::journal(1), vec![7; 10]).is_some());
     assert!(was == is, "{} rows became {}", was.len(), is.len());
@@ -115,7 +115,8 @@ fn a_restore_that_was_broken_off_begins_anew() {
     assert!(!rows.contains_key("left behind") && !rows.contains_key(keys::RESTORING));
 }
 
-/// Its last step of a restore gets no answer: it was kept, or it was not, and then nothing is answered for a while.
+/// A store that never answers the last step of a restore. `keeps` decides whether that write is applied, and `recovers`
+/// whether later reads succeed.
 #[derive(Debug)]
 struct Mute {
     store: Memory,
@@ -204,7 +205,7 @@ fn a_last_step_without_an_answer_is_looked_up() {
 
 #[test]
 fn a_store_on_which_a_server_begins_is_not_marked() {
-    // A server takes its term between the look and the mark.
+    // A server takes its term between the emptiness check and the marker write.
     let store = memory();
     let looked = store.snapshot().unwrap();
     store.txn(Txn::of(vec![Op::put(keys::TERM, 1_u64.to_be_bytes())])).unwrap();

@@ -1,9 +1,9 @@
-//! Edges as the operator API shows them: what each was sent, took and refused.
+//! Converts xDS stream state to API types: the generations sent to, acknowledged by and rejected by each edge.
 
 use tidegate_api::{EdgeLine, EdgeType};
 use tidegate_xds::server::{NodeStatus, TypeStatus};
 
-/// A stream at `server`, held against the generation that is committed.
+/// Describes a stream at `server` relative to the committed generation.
 pub(crate) fn line(server: String, node: &NodeStatus, generation: u64) -> EdgeLine {
     let types: Vec<EdgeType> = node.types.iter().map(|t| of_type(t, generation)).collect();
     let worst = ["nacked", "stale", "not sent", "synced"].into_iter().find(|w| types.iter().any(|t| t.state == *w));

@@ -1,6 +1,6 @@
-//! Events for readers of the operator API: the newest in memory, and a channel for what comes.
+//! Events for the operator API: the latest in memory, plus a channel for new ones.
 //!
-//! Owns what one server tells of its own loop and, where another drives, of the journal. Refuses to tell anything twice.
+//! The leader emits its controller's events and a follower emits the journal's. No event is emitted twice.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -10,9 +10,9 @@ use tidegate_controller::{Told, told_again};
 use tidegate_store::record::{Decision, Entry, MoveSummary};
 use tokio::sync::broadcast;
 
-/// So many are kept for who comes later; older ones are in the journal.
+/// Number of events kept in memory. Older ones are in the journal.
 const KEPT: usize = 4_096;
-/// A follower that is so many events behind is cut off and must come again.
+/// A subscriber that lags by this many events is disconnected.
 const BEHIND: usize = 1_024;
 
 /// The newest events.
@@ -29,7 +29,7 @@ impl Default for Events {
 }
 
 impl Events {
-    /// Logs an event and tells followers; but where another server drives, the journal is what they are told.
+    /// Logs an event and broadcasts it. On a follower, only journaled events are broadcast.
     pub fn tell(&self, told: Told, drives: bool) {
         let line = line(told);
         let (decision, by) = (line.decision.unwrap_or(0), line.by.as_deref().unwrap_or(""));
@@ -44,12 +44,12 @@ impl Events {
             kept.pop_front();
         }
         kept.push_back(line.clone());
-        // Nobody may be following.
+        // There may be no subscribers.
         let _ = self.follow.send(line);
     }
 
-    /// What the journal holds, in order. What was told already is passed over; what was told and never came to stand there, because
-    /// another server took over, is forgotten.
+    /// Merges journal entries in order, skipping those already emitted. Drops events that were emitted but never
+    /// journaled because another server took over.
     pub fn fill(&self, entries: &[Entry]) {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         for line in entries.iter().map(event_line) {
@@ -61,7 +61,7 @@ impl Events {
         }
     }
 
-    /// All that is kept, and what comes after exactly these.
+    /// Returns all events in memory and a receiver for exactly the events after them.
     #[must_use]
     pub fn all(&self) -> (Vec<EventLine>, broadcast::Receiver<EventLine>) {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -69,7 +69,7 @@ impl Events {
     }
 }
 
-/// An entry of the journal as followers were told, under the same words.
+/// Converts a journal entry to the event that was originally emitted.
 #[must_use]
 pub fn event_line(entry: &Entry) -> EventLine {
     line(told_again(entry))
@@ -80,7 +80,7 @@ fn move_sentence(m: &MoveSummary) -> String {
     format!("{}: {share} of {class} at {group} moves: {why}", kind.word())
 }
 
-/// A decision as readers are told it, as far as that takes no replay.
+/// The details of a decision that are available without replay.
 #[must_use]
 pub fn decision_head(decision: &Decision) -> api::DecisionDetail {
     api::DecisionDetail {

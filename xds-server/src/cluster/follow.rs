@@ -1,6 +1,4 @@
-//! What the others wrote, and this server's turn to drive.
-//!
-//! Owns the watching and the reading. Refuses to decide whose turn it is: that is the controller's.
+//! Watches and reads what other servers write to the store, and takes over leadership when the controller asks for it.
 
 use crate::cluster::names::Names;
 use crate::cluster::shell::Peers;
@@ -20,66 +18,66 @@ use tidegate_store::record::{BlobHash, Entry, Row};
 use tidegate_store::{Store, StoreError, Watch, off_runtime};
 use tokio::sync::{Notify, mpsc};
 
-/// Without a word of the store it is looked at so often.
+/// Store polling interval in the absence of watch events.
 const LOOK: Duration = Duration::from_millis(500);
-/// A driver that ends says so, if the store answers within this time; else its silence tells.
+/// Timeout for resigning at shutdown. If it expires, other servers notice the missing heartbeats instead.
 const RESIGN: Duration = Duration::from_secs(1);
-/// Whoever lives has signed the roster anew within this time.
+/// Every live server renews its member list entry within this time.
 const SIGNED: Duration = Duration::from_secs(3);
-/// Of what the journal holds already, so many entries are told at the most.
+/// Maximum number of past journal entries emitted.
 const PAST: u64 = 1_000;
 
-/// What the server's own parts do for who follows the store.
+/// The parts of the server that following the store depends on.
 pub trait Home: Send + Sync + 'static {
-    /// The server among its others.
+    /// This server's view of its peers.
     fn peers(&self) -> &Peers;
-    /// The host names that it serves.
+    /// The resolved host names.
     fn names(&self) -> &Names;
-    /// The term under which it drives; none: it follows.
+    /// The current term if this server is the leader.
     fn term(&self) -> Option<u64>;
-    /// Whether it has published the writer routes that the store holds now: they change within a generation. Blocks.
+    /// Whether the writer routes in the store are published here. They can change within a generation. Blocks.
     fn routes_are_current(&self) -> bool;
-    /// Makes the documents of a configuration ready: names and texts.
+    /// Builds a candidate from configuration file names and contents.
     ///
     /// # Errors
-    /// When this program cannot use them.
+    /// Fails if this version cannot use them.
     fn candidate(&self, documents: Vec<(String, String)>) -> Result<Candidate>;
-    /// Is given the journal's entries in their order. One may come twice, and one may stand where this server thought that its own
-    /// would.
+    /// Receives journal entries in order. An entry may be repeated, or may replace one that this server expected to
+    /// write.
     fn told(&self, entries: &[Entry]);
 }
 
-/// What was read of the store last.
+/// State from the last read of the store.
 #[derive(Debug, Default)]
 pub struct Followed {
-    /// The configuration that was made ready last, by the root of its documents: most writes do not touch it.
+    /// The last candidate built, keyed by the root hash of its documents. Cached because most writes do not change it.
     ready: Mutex<Option<(Option<BlobHash>, Candidate)>>,
-    /// The journal was told up to this entry.
+    /// Sequence number of the last journal entry emitted.
     told: Mutex<u64>,
-    /// The store's revision that wrote the driver's row, as it was seen last by one that follows; one that drives keeps the highest.
+    /// Store revision of the leader's row: the last seen on a follower, the highest seen on the leader.
     driver: AtomicU64,
-    /// What others wrote is being read.
+    /// Whether a read of other servers' writes is in progress.
     reads: AtomicBool,
-    /// Why the term could not be taken, as the log has it; empty: it could.
+    /// The last logged error from trying to become leader; empty after success.
     untaken: Mutex<String>,
-    /// What was seen is to be read anew.
+    /// Requests a full reload from the store.
     anew: Notify,
 }
 
 impl Followed {
-    /// Whether what others wrote is being read: it is on its way here.
+    /// Whether a read of other servers' writes is in progress.
     pub(crate) fn reads(&self) -> bool {
         self.reads.load(Ordering::Relaxed)
     }
 }
 
 impl Peers {
-    /// What the server was started with.
+    /// Caches a candidate, such as the one the server started with.
     pub fn ready(&self, root: Option<BlobHash>, candidate: Candidate) {
         *self.followed.ready.lock().unwrap_or_else(PoisonError::into_inner) = Some((root, candidate));
     }
 
-    /// This server has lost its term: what stands is read anew.
+    /// Reloads the state from the store after this server loses leadership.
     pub fn read_anew(&self) {
         self.followed.anew.notify_one();
     }
@@ -100,40 +98,43 @@ fn candidate(home: &impl Home, names: &Stands) -> Result<Candidate> {
     Ok(candidate)
 }
 
-/// Refuses a store that was put back from an older copy under running servers: what it has forgotten may be a drain, or a narrower law.
-/// `stands` is its generation, none in an empty store, and `served` the one that edges were told; `driver` is the revision of the
-/// driver's row, 0 where there is none, and `seen` the one of before. A store that was restored from a backup is ahead of all of it.
+/// Rejects a store that was rolled back to an older copy under running servers, because it may have lost a drain or a
+/// stricter residency rule.
+///
+/// `stands` is the store's generation (`None` if empty) and `served` the one published to edges. `driver` is the
+/// revision of the leader's row (0 if absent) and `seen` its previous revision. A store restored from a Tidegate backup
+/// is ahead of all of these.
 pub(crate) fn not_older(stands: Option<u64>, served: u64, driver: u64, seen: u64) -> Result<(), ReadError> {
     let what = match stands {
-        Some(stands) if stands < served => format!("it holds generation {stands}, and edges were told {served}"),
+        Some(stands) if stands < served => format!("it has generation {stands}, but edges were sent {served}"),
         Some(stands) if stands == served && (1..seen).contains(&driver) => {
-            format!("its driver's row is of revision {driver}, and was of {seen} before")
+            format!("the leader's row has revision {driver}, but had {seen} before")
         }
         Some(_) | None => return Ok(()),
     };
     Err(ReadError::Older { what })
 }
 
-/// What this server knows of the store: the generation that edges were told, and the revision of the driver's row.
+/// The generation published to edges and the last seen revision of the leader's row.
 #[derive(Debug, Clone, Copy)]
 struct Known {
     served: u64,
     driver: u64,
 }
 impl Known {
-    /// To be asked before the store is: by then it has kept all of this.
+    /// Call before reading the store, so that the store is guaranteed to be at least this recent.
     fn by(home: &impl Home) -> Self {
         let Peers { followed, .. } = home.peers();
         Self { served: home.peers().told(), driver: followed.driver.load(Ordering::Relaxed) }
     }
 }
 
-/// What stood in the store under these names, ready to be taken.
+/// Loads the stored state that `names` refers to.
 fn read(home: &impl Home, names: &Stands, known: Known) -> Result<Loaded> {
     let store = &*home.peers().store;
     let (driver, _) = names.driver()?;
     let loaded = thread::scope(|scope| -> Result<Loaded> {
-        // Asked behind the names: the addresses were kept before these, and are there when it is published here.
+        // Read addresses after `names`: they were stored first, so they are available when the plan is published here.
         scope.spawn(|| home.names().read());
         Ok(persist::load_of(store, names, candidate(home, names)?, env!("CARGO_PKG_VERSION"))?)
     })?;
@@ -141,10 +142,10 @@ fn read(home: &impl Home, names: &Stands, known: Known) -> Result<Loaded> {
     Ok(loaded)
 }
 
-/// Tells what the journal holds beyond what was told; of a long past only its end. Blocks.
+/// Emits journal entries not emitted yet, limited to the most recent. Blocks.
 ///
 /// # Errors
-/// When the store does not answer, or an entry is damaged: what was not told is told the next time.
+/// Fails if the store is unavailable or an entry is damaged. The next call retries the missed entries.
 pub fn tell_journal(home: &impl Home) -> Result<()> {
     tell_up_to(home, history::end(&*home.peers().store)?.sequence)
 }
@@ -160,33 +161,33 @@ fn tell_up_to(home: &impl Home, end: u64) -> Result<()> {
     Ok(())
 }
 
-/// Takes over where what was `seen` still holds. Blocks.
+/// Becomes leader if the claim in `seen` is still valid. Blocks.
 pub fn lead(home: &impl Home, seen: Claim, me: &Identity) -> Led {
     let Peers { store, followed, .. } = home.peers();
     let known = Known::by(home);
     let led = persist::take_over(&**store, seen, me, || read(home, &Stands::read(&**store)?, known));
     let why = if let Led::Unavailable { words } = &led { words.clone() } else { String::new() };
-    // It is tried twice a second, and told once.
+    // This is retried twice a second, so log each error only once.
     let told = replace(&mut *followed.untaken.lock().unwrap_or_else(PoisonError::into_inner), why.clone()) == why;
     match &led {
         Led::Taken { term, loaded } => {
-            tracing::info!(term, "this server drives");
-            // From here on nobody else writes the journal: what was is told before anything of this term.
+            tracing::info!(term, "this server is now the leader");
+            // No other server writes the journal from now on. Emit earlier entries before any of this term.
             if let Err(error) = tell_up_to(home, loaded.end.sequence) {
-                tracing::warn!("events of before this term are missing here: {error:#}");
+                tracing::warn!("events from earlier terms are missing on this server: {error:#}");
             }
         }
-        Led::Unavailable { words } if !told => tracing::warn!("the term cannot be taken: {words}"),
+        Led::Unavailable { words } if !told => tracing::warn!("cannot become leader: {words}"),
         Led::Refused | Led::Unavailable { .. } => {}
     }
     led
 }
 
-/// Servers that live and could not read this build's layout of the store. One that lives signs the roster once a second: where a row says
-/// so, this waits to see whether it is renewed.
+/// Lists live servers that could not read this build's store layout. A live server renews its row once a second, so
+/// this waits to see which old rows are renewed.
 ///
 /// # Errors
-/// When the store does not answer.
+/// Fails if the store is unavailable.
 pub async fn behind(store: &Arc<dyn Store>) -> Result<Vec<String>, StoreError> {
     let rows = || {
         off_runtime(Arc::clone(store), |store| {
@@ -206,7 +207,7 @@ pub async fn behind(store: &Arc<dyn Store>) -> Result<Vec<String>, StoreError> {
     Ok(after.into_iter().filter(|(name, signed)| before.get(name) != Some(signed)).map(|(name, _)| name).collect())
 }
 
-/// This server ends: it leaves the roster, and whoever sees the driver's row gone takes over at once.
+/// Leaves the member list at shutdown. A leader also removes its row, so that another server takes over at once.
 pub async fn resign(home: Arc<impl Home>) {
     if !home.peers().store.is_shared() {
         return;
@@ -217,12 +218,12 @@ pub async fn resign(home: Arc<impl Home>) {
         home.peers().leave()
     });
     match tokio::time::timeout(RESIGN, resigning).await {
-        Ok(Ok(Ok(()))) => tracing::info!(term, "this server has left the others"),
-        _ => tracing::warn!(term, "the store does not answer: the others notice when they have missed this server"),
+        Ok(Ok(Ok(()))) => tracing::info!(term, "left the member list"),
+        _ => tracing::warn!(term, "the store does not answer: other servers will notice the missing heartbeats"),
     }
 }
 
-/// Why nothing of the store can be used, as `status` shows it.
+/// Converts a read error to the store state shown by `status`.
 fn fault(error: &anyhow::Error) -> StoreState {
     let words = format!("{error:#}");
     match error.downcast_ref::<ReadError>() {
@@ -231,7 +232,7 @@ fn fault(error: &anyhow::Error) -> StoreState {
     }
 }
 
-/// Tells the loop what other servers write, for as long as there is a loop.
+/// Forwards other servers' writes to the main loop until it exits.
 pub async fn watch(home: Arc<impl Home>, inputs: mpsc::Sender<Input>) {
     let mut heads = Heads::default();
     let (mut driver, mut plan) = (None, None);
@@ -249,18 +250,19 @@ pub async fn watch(home: Arc<impl Home>, inputs: mpsc::Sender<Input>) {
             Ok(news) => (news, StoreState::Well),
             Err(error) => (driver_seen.into_iter().collect(), fault(&error)),
         };
-        // Other words for the same are no news.
+        // A different message for the same state is not a change.
         let changed = discriminant(&found) != discriminant(&store);
         if changed {
             match &found {
                 StoreState::Well => tracing::info!("the store answers again"),
                 StoreState::Full { words } | StoreState::Unavailable { words } | StoreState::Older { words } => {
-                    tracing::warn!("what other servers write cannot be used: {words}; what stands goes on");
+                    tracing::warn!("cannot use other servers' writes: {words}; keeping the current state");
                 }
             }
             store = found.clone();
         }
-        // Whoever has lost its term takes the store for well, or has since heard of a look that failed before: it is told either way.
+        // After losing leadership, the controller may assume a healthy store or hold a stale failure, so always send
+        // the state.
         if changed || lost {
             news.insert(0, Input::Looked(found));
         }
@@ -269,12 +271,12 @@ pub async fn watch(home: Arc<impl Home>, inputs: mpsc::Sender<Input>) {
                 return;
             }
         }
-        // After the plan, which edges wait for. A store that answers is well, whatever is wrong with an entry.
+        // Do this after the plan, which edges are waiting for. A damaged entry does not make the store unhealthy.
         if store == StoreState::Well && (lost || home.term().is_none()) {
             let telling = Arc::clone(&home);
             match tokio::task::spawn_blocking(move || tell_journal(&*telling)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!("the journal's end cannot be told: {error:#}"),
+                Ok(Err(error)) => tracing::debug!("cannot emit the latest journal entries: {error:#}"),
                 Err(_) => return,
             }
         }
@@ -291,8 +293,9 @@ pub async fn watch(home: Arc<impl Home>, inputs: mpsc::Sender<Input>) {
     }
 }
 
-/// What is new, as inputs; where that cannot be read, who drives all the same: an older program does not know all that a newer one
-/// writes, and must not take that one for dead. One that drives knows its own writes, but `anew`: it may have lost its term just now.
+/// Returns new store contents as inputs. If they are unreadable, still returns the leader's row, so that an older
+/// version does not consider a newer leader dead. The leader skips its own writes unless `anew` is set, which means it
+/// may just have lost leadership.
 fn look(home: &impl Home, mut heads: Heads, anew: bool) -> (Result<Vec<Input>>, Option<Input>, Heads) {
     let follows = || anew || home.term().is_none();
     let Peers { store, followed, .. } = home.peers();
@@ -302,7 +305,8 @@ fn look(home: &impl Home, mut heads: Heads, anew: bool) -> (Result<Vec<Input>>, 
         read(home, names, known)
     });
     followed.reads.store(false, Ordering::Relaxed);
-    // One that drives does not read what stands: should it lose its term, it must still know that the store has gone back.
+    // The leader does not reload the state, so it keeps the highest revision to detect a rollback after losing
+    // leadership.
     let before = if follows() { 0 } else { followed.driver.load(Ordering::Relaxed) };
     for input in news.iter().flatten() {
         if let Input::Driver { revision, .. } = input {
@@ -313,7 +317,7 @@ fn look(home: &impl Home, mut heads: Heads, anew: bool) -> (Result<Vec<Input>>, 
     (news, driver.map(|(revision, driver)| Input::Driver { revision, driver }), heads)
 }
 
-/// Returns when `key` changes. A watch that cannot be had, or ended, is opened anew; meanwhile the regular look finds it all.
+/// Returns when `key` changes. A failed or ended watch is reopened on the next call, and polling covers the gap.
 async fn told(peers: &Peers, watch: &mut Option<Watch>, key: &'static str) {
     if watch.is_none() {
         let store = Arc::clone(&peers.store);

@@ -1,4 +1,4 @@
-//! A door for fuzzers, and for the tests that run over the fuzzers' corpus. Behind the feature `fuzzing`: no program has it.
+//! Entry points for fuzzers and corpus tests. Only built with the `fuzzing` feature.
 
 use crate::cluster::others::Others;
 use prost::Message;
@@ -6,7 +6,8 @@ use tidegate_controller::{Input, Now};
 use tidegate_domain::{Mono, Wall};
 use tidegate_proto::v1::{NewsTold, ServerRow};
 
-/// `data` as another server's answer; whether it was taken. Nothing of what is taken lies in the future, and all can be shown.
+/// Processes `data` as another server's response and returns whether it was accepted. Checks that accepted data has no
+/// future timestamps and can be rendered.
 pub fn news(data: &[u8]) -> bool {
     let Ok(told) = NewsTold::decode(data) else { return false };
     let (name, now) = (told.name.clone(), Now { mono: Mono(60_000_000_000), wall: Wall(1_700_000_000_000) });

@@ -1,4 +1,4 @@
-//! What probers say of themselves: the version of their program, and how their clock stands against this server's.
+//! Tracks the version and clock offset that each prober reports in its handshake.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -8,34 +8,34 @@ use tidegate_controller::Now;
 use tidegate_domain::{Millis, Mono};
 use tidegate_proto::v1::{Greeted, Greeting};
 
-/// A greeting counts for so long: one comes every half minute.
+/// How long a handshake stays valid. Probers repeat it every 30 s.
 const GOOD: Millis = Millis(100_000);
 
-/// The probers that have greeted this server lately.
+/// Probers with a recent handshake.
 #[derive(Debug, Default)]
 pub struct Greetings(Mutex<BTreeMap<String, (Mono, Present)>>);
 
 impl Greetings {
-    /// A vantage greets; that the fleet has it is for the caller to know.
+    /// Records a handshake. The caller must check that the vantage is in the fleet.
     pub fn hear(&self, greeting: Greeting, now: Now) -> Greeted {
         let Greeting { vantage, version, ahead_ms, error_ms } = greeting;
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, (at, _)| now.mono.since(*at) < GOOD);
-        // The first of two greetings has measured nothing yet.
+        // The first of the two handshakes has no measurement yet.
         let before = all.get(&vantage).and_then(|(_, before)| before.ahead);
         let ahead = ahead_ms.map(|ahead| (ahead, error_ms)).or(before);
         all.insert(vantage.clone(), (now.mono, Present { name: vantage, version, ahead }));
         Greeted { wall_ms: now.wall.0 }
     }
 
-    /// Who has greeted lately.
+    /// Lists probers with a recent handshake.
     #[must_use]
     pub fn present(&self, now: Mono) -> Vec<Present> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.values().filter(|(at, _)| now.since(*at) < GOOD).map(|(_, present)| present.clone()).collect()
     }
 
-    /// Puts what they said to the lines of members.
+    /// Adds the reported versions and clock offsets to `members`.
     pub fn fill(&self, members: &mut [MemberLine], now: Mono) {
         for said in self.present(now) {
             if let Some(line) = members.iter_mut().find(|line| line.name == said.name) {

@@ -1,7 +1,7 @@
-//! One server among several on a store: who they are, what their edges say, and what the others wrote.
+//! Coordination among servers that share a store: the member list, exchange of edge state and load reports, store
+//! watching, events and host name resolution.
 //!
-//! Owns the roster, the exchange of news between servers, the watching of the store, what readers are told of all that, and what host names
-//! stand for: machines, and a shell that drives them. Refuses to decide, and to say whose turn it is to drive: that is the controller's.
+//! Leader election and all other decisions belong to the controller.
 
 mod edges;
 mod events;

@@ -1,8 +1,8 @@
-//! Addresses of host names, as all servers of a store hand them out.
+//! Host name resolution shared by all servers of a store.
 //!
-//! Owns what is known and what is being asked. The server that drives looks names up, and keeps what it found in the store
-//! before anything is published with it; the others read it there, so that all say the same. A failed or empty answer
-//! changes nothing. Refuses to ask for a name that is still being asked for: a resolver that is dead must not gather threads.
+//! The leader resolves names and stores the results before publishing with them. Followers read them from the store, so
+//! all servers serve the same addresses. A failed or empty lookup changes nothing. Each name has at most one lookup in
+//! flight, so a dead resolver cannot accumulate threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,34 +15,34 @@ use tidegate_store::Store;
 use tokio::sync::{Mutex, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 
-/// Answers are waited for so long. Later ones count all the same.
+/// How long to wait for lookups. Later results are still used.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// So many look-ups run at once. One that hangs has its place until the system gives it up, after half a minute or so.
+/// Maximum concurrent lookups. A hung lookup holds its slot until the system times it out, after about 30 s.
 const AT_ONCE: usize = 64;
-/// A name that nobody wants any more is forgotten after so long: one of a new configuration is wanted before that stands.
+/// How long an unused name is kept. A new configuration's names are resolved before it becomes active.
 const REMEMBERED: Millis = Millis(60_000);
 
-/// By host name in lower case.
+/// Addresses by lowercase host name.
 type Addresses = BTreeMap<String, Vec<IpAddr>>;
 
 #[derive(Debug, Default)]
 struct Name {
-    /// The last good answer.
+    /// The last successful result.
     addresses: Vec<IpAddr>,
-    /// When somebody wanted it last.
+    /// When the name was last requested.
     wanted: Mono,
 }
 
-/// What is known, and what is being asked.
+/// Resolved names and lookups in flight.
 #[derive(Debug, Default)]
 struct Book {
     names: BTreeMap<String, Name>,
-    /// Names whose answer is not there yet.
+    /// Names with a lookup in flight.
     asked: BTreeSet<String>,
 }
 
 impl Book {
-    /// Of `hosts`, each with a port, those to be asked for now: they count as asked until they are answered.
+    /// Returns the `hosts` (with ports) that need a lookup now, and marks them as in flight.
     fn ask(&mut self, hosts: &BTreeMap<String, u16>, now: Mono) -> Vec<(String, u16)> {
         for host in hosts.keys() {
             self.names.entry(host.clone()).or_default().wanted = now;
@@ -52,7 +52,7 @@ impl Book {
         due.map(|(host, port)| (host.clone(), *port)).collect()
     }
 
-    /// Takes an answer.
+    /// Records a lookup result.
     fn learn(&mut self, host: &str, addresses: Vec<IpAddr>) {
         self.asked.remove(host);
         if let Some(name) = self.names.get_mut(host).filter(|_| !addresses.is_empty()) {
@@ -60,7 +60,7 @@ impl Book {
         }
     }
 
-    /// Takes what another server has found.
+    /// Merges addresses resolved by another server.
     fn read(&mut self, found: Addresses, now: Mono) {
         for (host, addresses) in found {
             let name = self.names.entry(host).or_default();
@@ -82,16 +82,16 @@ impl Book {
     }
 }
 
-/// What this server has put into the store.
+/// The addresses that this server last wrote to the store.
 #[derive(Debug, Default)]
 struct Kept {
     term: u64,
     addresses: Addresses,
-    /// The store did not take the last of it, and the log says so.
+    /// Whether the last write failed and was logged.
     told: bool,
 }
 
-/// The host names of a server.
+/// A server's host name resolver and cache.
 #[derive(Debug)]
 pub struct Names {
     store: Arc<dyn Store>,
@@ -102,20 +102,20 @@ pub struct Names {
 }
 
 impl Names {
-    /// Knows nothing yet, and asks nobody.
+    /// Creates an empty cache.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, clock: fn() -> Now) -> Self {
         let (book, places) = (watch::Sender::new(Book::default()), Semaphore::new(AT_ONCE));
         Self { store, clock, book, places, kept: Mutex::default() }
     }
 
-    /// The addresses of all names that were wanted lately and have any, by name in lower case.
+    /// Addresses of all recently requested names that have any, by lowercase name.
     #[must_use]
     pub fn known(&self) -> BTreeMap<String, Vec<IpAddr>> {
         self.book.borrow().known()
     }
 
-    /// Reads what the server that drives has found. A store that does not answer changes nothing. Blocks.
+    /// Reads the leader's results from the store. Changes nothing if the store is unavailable. Blocks.
     pub fn read(&self) {
         let found = persist::resolved(&*self.store);
         if !found.is_empty() {
@@ -124,8 +124,8 @@ impl Names {
         }
     }
 
-    /// For a start, before anything is published: what was kept, and the answers for those of `hosts` that were not. Blocks for the
-    /// store.
+    /// Loads stored addresses at startup and resolves the remaining `hosts`. Call before the first publication. Blocks
+    /// on the store.
     pub async fn start(self: &Arc<Self>, mut hosts: BTreeMap<String, u16>) {
         self.read();
         let known = self.known();
@@ -133,8 +133,8 @@ impl Names {
         self.look_up(&hosts).await;
     }
 
-    /// Looks up `hosts`, names in lower case and each with a port, and waits for the answers, for two seconds at most. What comes later
-    /// is known from then on.
+    /// Resolves `hosts` (lowercase names with ports), waiting at most two seconds. Later results are cached when they
+    /// arrive.
     pub async fn look_up(self: &Arc<Self>, hosts: &BTreeMap<String, u16>) {
         let (now, mut due) = ((self.clock)().mono, Vec::new());
         self.book.send_modify(|book| due = book.ask(hosts, now));
@@ -148,23 +148,23 @@ impl Names {
         if late {
             let asked = self.book.borrow().asked.clone();
             let silent: Vec<&String> = asked.iter().filter(|host| hosts.contains_key(*host)).collect();
-            tracing::warn!(?silent, "host names without an answer in 2 s; the last addresses stay");
+            tracing::warn!(?silent, "host names not resolved within 2 s; keeping their last addresses");
         }
     }
 
-    /// Asks for one name as soon as there is a place, and takes the answer.
+    /// Resolves one name as soon as a slot is free, and records the result.
     async fn ask(&self, host: &str, port: u16) {
-        // It is never closed.
+        // The semaphore is never closed.
         let _place = self.places.acquire().await;
         let found = resolve(host, port).await.unwrap_or_else(|why| {
-            tracing::warn!(host, %why, "host name not resolved; the last addresses stay");
+            tracing::warn!(host, %why, "host name not resolved; keeping its last addresses");
             Vec::new()
         });
         self.book.send_modify(|book| book.learn(host, found));
     }
 
-    /// Puts what is known into the store, for the servers that follow and for the next start, unless this server has put it there
-    /// already. For the one that drives, under its `term`. A failure costs no more than that: the next call tries again.
+    /// Stores the known addresses for followers and for the next start, unless they are already stored. Called by the
+    /// leader with its `term`. After a failure, the next call retries.
     pub async fn keep(&self, term: u64) {
         let mut kept = self.kept.lock().await;
         let known = self.known();
@@ -172,26 +172,27 @@ impl Names {
             return;
         }
         let (store, found) = (Arc::clone(&self.store), known.clone());
-        // Who has the store alone need not fear that another one drives by now.
+        // A single server needs no term check.
         let of = store.is_shared().then_some(term);
         let written = tokio::task::spawn_blocking(move || persist::keep_resolved(&*store, &found, of)).await;
         match written {
             Ok(Ok(())) => *kept = Kept { term, addresses: known, told: false },
             Ok(Err(error)) if !std::mem::replace(&mut kept.told, true) => {
-                tracing::warn!("addresses of host names are not kept, for other servers nor the next start: {error}");
+                tracing::warn!("cannot store resolved addresses for other servers or the next start: {error}");
             }
             Ok(Err(_)) | Err(_) => {}
         }
     }
 }
 
-/// Asks the system's resolver, which cannot be told to stop: on a thread of its own, since those of the runtime are the store's too.
+/// Calls the system resolver. The call cannot be cancelled, so it gets its own thread instead of the blocking pool that
+/// the store uses.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<IpAddr>> {
     let (name, (tell, told)) = (host.to_owned(), oneshot::channel());
     let ask = move || {
         let found = (name.as_str(), port).to_socket_addrs();
         let found = found.map(|all| all.map(|address| address.ip()).collect::<BTreeSet<IpAddr>>());
-        // Whoever asked may have gone.
+        // The receiver may be gone.
         let _ = tell.send(found);
     };
     std::thread::Builder::new().name("resolver".to_owned()).spawn(ask)?;
@@ -231,7 +232,7 @@ mod tests {
         let (one, both) = (hosts(&["a.example"]), hosts(&["a.example", "b.example"]));
         assert_eq!(book.ask(&one, at(0)).len(), 1);
         let next = book.ask(&both, at(5_000));
-        assert_eq!(next, [("b.example".to_owned(), 80)], "the resolver still has the other question");
+        assert_eq!(next, [("b.example".to_owned(), 80)], "the other lookup is still in flight");
         book.learn("a.example", ip(1));
         assert_eq!(book.ask(&both, at(10_000)), [("a.example".to_owned(), 80)]);
     }
@@ -245,7 +246,7 @@ mod tests {
             book.learn("a.example", answer);
             assert_eq!(book.known()["a.example"], known);
         }
-        // Nobody asked for an hour, because the process stood still; it is wanted all the same.
+        // The process was suspended for an hour, but the name is still in use.
         book.ask(&host, at(3_600_000));
         assert_eq!(book.known()["a.example"], ip(2));
         book.ask(&hosts(&["b.example"]), at(3_660_000));
@@ -271,7 +272,7 @@ mod tests {
         driver.keep(1).await;
         follower.read();
         assert_eq!(follower.known(), driver.known());
-        // Nothing is written twice under one term; under a new one another server may have written meanwhile.
+        // Nothing is written twice in one term. In a new term, another server may have written in between.
         let written = store.revision().expect("a store in memory answers");
         driver.keep(1).await;
         assert_eq!(store.revision().expect("it answers"), written);
@@ -286,7 +287,7 @@ mod tests {
         let many = (0..30_000).map(|n| (format!("a-rather-long-host-name-{n}.example"), ip(1))).collect();
         driver.book.send_modify(|book| book.read(many, at(1)));
         driver.keep(1).await;
-        assert!(persist::resolved(&*store).is_empty(), "more than it can hold");
+        assert!(persist::resolved(&*store).is_empty(), "too large for the store");
         {
             let kept = driver.kept.lock().await;
             assert!(kept.told && kept.addresses.is_empty(), "the next call tries again");

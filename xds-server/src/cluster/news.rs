@@ -1,7 +1,6 @@
-//! What this server's own edges say, kept for the other servers while it is news.
+//! A bounded, numbered log of this server's edge state and load reports, which other servers poll.
 //!
-//! Owns the numbers, and what is forgotten first. Knows nothing of who asks: one that is away or slow costs nothing, and finds
-//! what is left when it comes.
+//! It keeps no per-reader state, so a slow or absent reader costs nothing and gets whatever is left when it returns.
 
 use crate::cluster::wire::{self, FORMAT, Names};
 use prost::Message;
@@ -11,35 +10,35 @@ use tidegate_domain::{Millis, Mono, Revision};
 use tidegate_proto::v1::{NewsAsked, NewsTold, ToldEdge, ToldRoute};
 use tidegate_xds::server::NodeStatus;
 
-/// What edges said of their load is told for so long: the longest window in which it is counted.
+/// Retention of load reports: the longest window in which they are counted.
 const KEPT: Millis = Millis(12_000);
-/// So much of it is kept at the most; then the oldest goes first.
+/// Maximum number of entries. The oldest are dropped first.
 const KEPT_MAX: usize = 65_536;
-/// An answer brings about so many bytes of load at the most; the rest comes with the next one.
+/// Approximate limit on load report bytes per response. The rest follows in the next.
 const LOADS_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 enum Word {
-    /// A stream of resources ended.
+    /// An xDS stream closed.
     Gone(u64),
     Load(LoadIn),
 }
 
-/// The news of one process.
+/// The update log of one process.
 #[derive(Debug)]
 pub(crate) struct News {
     name: String,
     process: u64,
     last: u64,
-    /// How streams stand, by the number of their last change, and when that was.
+    /// Stream states and their change times, keyed by the number of the last change.
     edges: BTreeMap<u64, (Mono, ToldEdge)>,
-    /// The number of each stream.
+    /// The latest change number of each stream.
     numbers: BTreeMap<u64, u64>,
-    /// What was said, by number, the oldest first.
+    /// Numbered entries, oldest first.
     words: VecDeque<(u64, Mono, Word)>,
-    /// The newest number among what is forgotten.
+    /// The highest number that has been dropped.
     forgotten: u64,
-    /// The routes of databases that are served here.
+    /// The database routes served here.
     pub(crate) routes: Vec<ToldRoute>,
 }
 
@@ -66,12 +65,12 @@ impl News {
         }
     }
 
-    /// An edge spoke of its load.
+    /// Appends a load report.
     pub(crate) fn load(&mut self, load: LoadIn, now: Mono) {
         self.say(Word::Load(load), now);
     }
 
-    /// How all streams stand: what changed is news.
+    /// Records the streams that changed since the last call.
     pub(crate) fn edges(&mut self, nodes: &[NodeStatus], now: Mono) {
         let mut gone: BTreeSet<u64> = self.numbers.keys().copied().collect();
         for node in nodes.iter().filter(|n| n.connected) {
@@ -91,7 +90,7 @@ impl News {
         }
     }
 
-    /// What is new since the last answer to who asks; `generation` is what edges are served.
+    /// Returns the updates after the requester's position. `generation` is the one served to edges.
     pub(crate) fn tell(&mut self, asked: &NewsAsked, generation: u64, now: Now) -> NewsTold {
         self.forget(now.mono);
         let whole = asked.process != self.process || asked.after < self.forgotten || asked.after > self.last;
@@ -134,7 +133,7 @@ impl News {
         told
     }
 
-    /// The revision that the newest report names endpoints by.
+    /// The fleet revision that the latest report's endpoint indexes refer to.
     fn revision(&self) -> Revision {
         let newest = self.words.iter().rev().find_map(|(_, _, word)| match word {
             Word::Load(LoadIn::Reported { endpoints, .. }) => Some(endpoints.revision),

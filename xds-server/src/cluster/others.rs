@@ -1,7 +1,5 @@
-//! The other servers: who is there by the roster in the store, and what each says of its edges.
-//!
-//! Owns that memory, and how far their clocks are from this one's. Refuses to guess: of a server that is there and does not
-//! answer it says so.
+//! Tracks the other servers: membership from the store, their edges, and their clock offsets. A member that does not
+//! respond is reported as unreachable.
 
 use crate::cluster::wire;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,22 +11,22 @@ use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldEdge, ToldRoute};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{NodeStatus, Progress};
 
-/// The roster is read once a second. Who has not signed for so many looks, and does not answer, is not there: a store that is away
-/// is no look, and a server that the store has lost goes on serving its edges.
+/// Member list polls (one per second) without renewal after which an unreachable server counts as gone. Failed polls do
+/// not count, and a server cut off from the store may still serve its edges.
 const MISSED: u32 = 5;
-/// Its row is taken away after so many.
+/// Polls without renewal after which its row is deleted.
 const MISSED_LONG: u32 = 60;
-/// What the edges of a server do is not known when it has not answered for so long.
+/// A server is unreachable, and its edges unknown, after this long without a response.
 const UNHEARD: Millis = Millis(2_000);
 
-/// What came of one answer.
+/// The result of processing one response.
 #[derive(Debug, Default)]
 pub(crate) struct Heard {
-    /// For the controller.
+    /// Inputs for the controller.
     pub(crate) inputs: Vec<Input>,
-    /// There is more already.
+    /// More updates are already waiting.
     pub(crate) more: bool,
-    /// It had not been heard before.
+    /// The server was unreachable before this response.
     pub(crate) again: bool,
 }
 
@@ -36,24 +34,24 @@ pub(crate) struct Heard {
 #[derive(Debug, Default)]
 struct Other {
     row: ServerRow,
-    /// The store's revision that wrote the row, and the looks since that it has stood so.
+    /// Store revision of the row. `missed` counts the polls since it last changed.
     written: u64,
     missed: u32,
-    /// When it answered last.
+    /// Time of its last response.
     heard: Option<Mono>,
-    /// Why it does not; empty: it does.
+    /// Reason it is unreachable; empty if it is reachable.
     why_not: String,
     process: u64,
     last: u64,
-    /// Names the process: it numbers its streams anew with every start.
+    /// Identifies the process, because stream numbers restart with every start.
     named: Arc<str>,
-    /// By stream, and when it was said.
+    /// Edge state by stream, with the time it was reported.
     edges: BTreeMap<u64, (Mono, ToldEdge)>,
     generation: u64,
     routes: Vec<ToldRoute>,
-    /// When it last served the same as this server.
+    /// When it last served the same generation as this server.
     same: Mono,
-    /// Its clock less this one's, and half the round trip, by which that may be wrong; milliseconds.
+    /// Its clock minus this server's, and the margin of error (half the round trip), in milliseconds.
     ahead: Option<(i64, u64)>,
 }
 
@@ -65,7 +63,7 @@ impl Other {
         self.heard.is_some_and(|at| now.since(at) < UNHEARD)
     }
 
-    /// Takes how its edges stand; gives what they refused since.
+    /// Applies its edge updates and returns any new NACKs.
     fn edges(&mut self, told: &mut NewsTold, now: Mono) -> Vec<Input> {
         let whole = told.whole || told.process != self.process;
         let mut before = if whole { std::mem::take(&mut self.edges) } else { BTreeMap::new() };
@@ -93,13 +91,12 @@ impl Other {
     }
 }
 
-/// All but this one, by name.
+/// All other servers, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Others(BTreeMap<String, Other>);
 
 impl Others {
-    /// Takes the roster without this server's row: the store's revision that wrote each row, and the row. Gives those that are to
-    /// be taken away.
+    /// Updates membership from the other servers' rows and their store revisions. Returns the rows to delete.
     pub(crate) fn roster(&mut self, rows: Vec<(u64, ServerRow)>, now: Mono) -> Vec<(String, u64)> {
         let signed: BTreeSet<&str> = rows.iter().map(|(_, row)| row.name.as_str()).collect();
         self.0.retain(|name, _| signed.contains(name.as_str()));
@@ -112,22 +109,22 @@ impl Others {
         long.map(|(name, o)| (name.clone(), o.written)).collect()
     }
 
-    /// Who is there, and where its gRPC is.
+    /// Names and gRPC addresses of live servers.
     pub(crate) fn there(&self, now: Mono) -> BTreeSet<(String, String)> {
         self.0.iter().filter(|(_, o)| o.is_there(now)).map(|(name, o)| (name.clone(), o.row.grpc.clone())).collect()
     }
 
-    /// What to ask a server next.
+    /// The next request to send to a server.
     pub(crate) fn question(&self, name: &str) -> NewsAsked {
         let (after, process) = self.0.get(name).map_or((0, 0), |o| (o.last, o.process));
         NewsAsked { format: wire::FORMAT, after, process }
     }
 
-    /// Takes the answer of `name` to what was asked at `asked`. What it says is as old as it says, and half the round trip.
-    /// `generation` is what this server serves.
+    /// Applies the response of `name` to a request sent at `asked`. Half the round trip is added to the ages in it.
+    /// `generation` is the one this server serves.
     ///
     /// # Errors
-    /// Why nothing of it can be used, in words.
+    /// Explains why the response is unusable.
     pub(crate) fn told(
         &mut self,
         name: &str,
@@ -138,7 +135,7 @@ impl Others {
         let Some(other) = self.0.get_mut(name) else { return Ok(Heard::default()) };
         if told.name != name {
             let (found, at) = (&told.name, &other.row.grpc);
-            return Err(format!("{at} leads to {found}: start {name} with an --xds-url that the others reach"));
+            return Err(format!("{at} leads to {found}: start {name} with an --xds-url that other servers can reach"));
         }
         let loads = wire::loads(&told)?;
         let way = now.mono.since(asked.mono).0;
@@ -163,7 +160,7 @@ impl Others {
         Ok(Heard { inputs, more: told.more, again })
     }
 
-    /// A server did not answer; whether that is news.
+    /// Records a failed request. Returns true if the server was reachable before.
     pub(crate) fn silent(&mut self, name: &str, why: String) -> bool {
         let Some(other) = self.0.get_mut(name) else { return false };
         std::mem::replace(&mut other.why_not, why).is_empty()
@@ -173,45 +170,45 @@ impl Others {
         self.0.iter().filter(move |(_, o)| o.is_heard(now))
     }
 
-    /// What those serve that are heard.
+    /// The generations served by reachable servers.
     pub(crate) fn generations(&self, now: Mono) -> impl Iterator<Item = u64> {
         self.heard(now).map(|(_, o)| o.generation)
     }
 
-    /// The routes of databases that those serve that are heard, each with its server.
+    /// The database routes of reachable servers, with each server's name.
     pub(crate) fn routes(&self, now: Mono) -> Vec<(String, ToldRoute)> {
         self.heard(now).flat_map(|(name, o)| o.routes.iter().map(|route| (name.clone(), route.clone()))).collect()
     }
 
-    /// How many edges each of them has; none where one that is there is not heard, or serves another generation than `generation`.
+    /// The edge count of each live server; `None` if any is unreachable or serves a generation other than `generation`.
     pub(crate) fn shares(&self, generation: u64, now: Mono) -> Option<Vec<usize>> {
         let share = |o: &Other| (o.is_heard(now) && o.generation == generation).then_some(o.edges.len());
         self.0.values().filter(|o| o.is_there(now)).map(share).collect()
     }
 
-    /// Those that are there and are not heard.
+    /// Live servers that are unreachable.
     pub(crate) fn unheard(&self, now: Mono) -> Vec<String> {
         self.0.iter().filter(|(_, o)| o.is_there(now) && !o.is_heard(now)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// How many edges those have that are heard.
+    /// Total number of edges at reachable servers.
     pub(crate) fn count(&self, now: Mono) -> usize {
         self.heard(now).map(|(_, o)| o.edges.len()).sum()
     }
 
-    /// The edges of those that are heard, each with its server.
+    /// The edges of reachable servers, with each server's name.
     pub(crate) fn nodes(&self, now: Mono) -> Vec<(String, NodeStatus)> {
         let edges = self.heard(now).flat_map(|(name, o)| o.edges.values().map(move |edge| (name, edge)));
         edges.map(|(name, (at, edge))| (name.clone(), wire::node(&wire::later(edge, now.since(*at))))).collect()
     }
 
-    /// Adds their edges to how far a generation has come among this server's own.
+    /// Adds other servers' edges to this server's acknowledgement progress.
     pub(crate) fn progress(&self, mut own: Progress, generation: u64, now: Mono) -> Progress {
         let edges = self.heard(now).flat_map(|(_, o)| o.edges.values()).map(|(_, edge)| edge);
         let holds = |edge: &&ToldEdge| edge.types.iter().all(|t| t.synced.is_some_and(|held| held >= generation));
         let (holding, behind): (Vec<&ToldEdge>, Vec<&ToldEdge>) =
             edges.filter(|edge| !edge.types.is_empty()).partition(holds);
-        // One that is moving has a stream at each of two servers, and holds what it took at either.
+        // An edge that is moving has streams at two servers, and an acknowledgement at either counts.
         let names: BTreeSet<&str> = holding.iter().map(|edge| edge.node.as_str()).collect();
         own.outstanding.extend(behind.into_iter().map(|edge| edge.node.clone()));
         own.outstanding.retain(|node| !names.contains(node.as_str()));
@@ -221,13 +218,13 @@ impl Others {
         own
     }
 
-    /// A line for each.
+    /// One API line per server.
     pub(crate) fn lines(&self, now: Mono) -> Vec<ServerLine> {
         let line = |(name, o): (&String, &Other)| {
             let (state, why_not) = match (o.is_heard(now), o.is_there(now)) {
                 (true, _) => ("alive", ""),
-                (false, false) => ("silent", "it has not signed the roster in the store for 5 s"),
-                (false, true) if o.why_not.is_empty() => ("unheard", "it was not asked yet"),
+                (false, false) => ("silent", "it has not renewed its member list entry in the store for 5 s"),
+                (false, true) if o.why_not.is_empty() => ("unheard", "not contacted yet"),
                 (false, true) => ("unheard", o.why_not.as_str()),
             };
             let heard = state == "alive";

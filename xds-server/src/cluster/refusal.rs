@@ -1,9 +1,9 @@
-//! What a reader is told when the loop denies something: its code, whether to try again, and which server to ask instead.
+//! Maps controller denials to API errors: the code, whether to retry, and which server to use instead.
 
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::Denial;
 
-/// A denial as the API says it.
+/// Converts a denial to an API error.
 #[must_use]
 pub fn refusal(denial: Denial) -> ApiError {
     use tidegate_controller::DenialKind as K;

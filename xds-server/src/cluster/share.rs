@@ -1,46 +1,45 @@
-//! Whether this server has more than its share of the edges: then some are sent on, so that a server that joins, or is renewed last,
-//! does not stay empty.
+//! Rebalances edges when this server has more than its share, so that a new or last-upgraded server does not stay
+//! empty. Edges are served until they are disconnected.
 //!
-//! Owns how many go, which, and when. Refuses to hurry: whoever is connected is served.
-//!
-//! It cannot swing. A server lets nobody go but whom it has above the mean, so none falls below it by this: for every edge that goes
-//! there is a place at another one, and the places only become fewer. The newest go first: one that found a full server goes on from
-//! there and not another in its stead, and has found its place when it is once through its list. And an edge that comes back all the same, because
-//! it knows or reaches no other server, is let go twice an hour and then left where it is.
+//! It cannot oscillate. A server only sheds edges above the mean, so it never falls below it, every shed edge has a
+//! free slot elsewhere, and the free slots only decrease. The newest streams go first, so an edge that lands on a full
+//! server moves on itself and finds a slot within one pass of its server list. An edge that keeps returning because it
+//! knows or reaches no other server is disconnected at most twice an hour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Millis, Mono};
 
-/// It has had too many for so long before anybody goes: while servers are renewed one after the other nothing stays as it is.
+/// How long the imbalance must last before edges move, because counts keep changing during a rolling upgrade.
 const LASTS: Millis = Millis(120_000);
-/// Then streams end over so long.
+/// Period over which the chosen streams are closed.
 pub(crate) const OVER: Millis = Millis(60_000);
-/// An edge is let go so often within so long.
+/// Maximum disconnections of one edge within [`WITHIN`].
 const TIMES: u32 = 2;
 const WITHIN: Millis = Millis(3_600_000);
 
-/// Its memory.
+/// Rebalancing state.
 #[derive(Debug, Default)]
 pub(crate) struct Share {
-    /// Since when it has had too many.
+    /// Start of the current imbalance.
     since: Option<Mono>,
-    /// The streams that go; none: they are not chosen yet.
+    /// The streams to close; `None` until they are chosen.
     going: Option<BTreeSet<u64>>,
-    /// How often an edge was let go, and since when that is counted.
+    /// Per edge, the number of disconnections and the start of the counting window.
     sent: BTreeMap<String, (u32, Mono)>,
 }
 
-/// How many edges `own` is above the mean of all servers, and whether that is worth a move: more than a fifth of the mean. The mean is
-/// rounded up, so that one edge more than the others have is never too many.
+/// Returns how far `own` exceeds the mean of all servers, and whether the excess is over a fifth of the mean. The mean
+/// is rounded up, so one extra edge is never too many.
 fn above(own: usize, others: &[usize]) -> (usize, bool) {
     let (all, servers) = (own + others.iter().sum::<usize>(), others.len() + 1);
     (own.saturating_sub(all.div_ceil(servers)), own * servers * 5 > all * 6)
 }
 
 impl Share {
-    /// The streams that are to end over [`OVER`], to be asked again and again: who is not named any more stays. This server has `own`
-    /// edges, and `others` are those of each other server; none: one of them is not heard, or serves another generation, and nobody
-    /// goes meanwhile. `streams` gives the open ones with the name of each one's edge.
+    /// Returns the streams to close over [`OVER`]. Call repeatedly: a stream that is no longer listed stays open.
+    ///
+    /// `own` and `others` are edge counts. `others` is `None`, which pauses rebalancing, if a server is unreachable or
+    /// serves another generation. `streams` lists the open streams with their edge names.
     pub(crate) fn look(
         &mut self,
         own: usize,
@@ -50,7 +49,7 @@ impl Share {
     ) -> BTreeSet<u64> {
         let Some(others) = others else { return BTreeSet::new() };
         let (above, much) = above(own, others);
-        // Who has begun goes down to the mean.
+        // Once started, continue down to the mean.
         let too_many = above > 0 && (much || self.going.is_some());
         let lasted = self.since.map_or(Millis(0), |since| now.since(since));
         if !too_many || lasted >= Millis(LASTS.0 + OVER.0) {

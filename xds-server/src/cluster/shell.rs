@@ -1,7 +1,7 @@
-//! The shell: signs and reads the roster, answers the others, asks them.
+//! Peer I/O: renews and reads the member list, serves updates to other servers, and polls theirs.
 //!
-//! Owns the one door to another server ([`door`]), and the clock. Refuses to take what it did not ask for: reports come in from
-//! the addresses that the store names alone. Refuses to tell anybody but a server, where parts have certificates.
+//! All connections to peers go through [`door`]. Reports are only pulled, and only from addresses in the store. With
+//! certificates, only servers may read updates.
 
 use crate::cluster::edges;
 use crate::cluster::follow::Followed;
@@ -33,50 +33,50 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
-/// The roster is signed and read so often.
+/// Interval between renewals and reads of the member list.
 const ROSTER: Duration = Duration::from_secs(1);
-/// Every other server is asked so often.
+/// Interval between polls of each other server.
 const ASK: Duration = Duration::from_millis(100);
-/// An answer may take so long: the first one brings all edges.
+/// Poll timeout. The first response contains all edges.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The largest answer that is taken, in bytes.
+/// Maximum response size in bytes.
 const ANSWER_MAX: usize = 64 << 20;
-/// A connection opens, and gives a sign of life, within this time.
+/// Connect and keep-alive timeout.
 const ALIVE: Duration = Duration::from_secs(2);
 
-/// What a server says of itself.
+/// This server's name, addresses and credentials.
 #[derive(Debug, Clone)]
 pub struct Me {
-    /// Its name, unique among the servers of a store.
+    /// Unique among the servers of a store.
     pub name: String,
-    /// Its operator API, as others reach it: `http://10.0.0.1:8400`.
+    /// Advertised URL of the operator API, such as `http://10.0.0.1:8400`.
     pub api: String,
-    /// Its gRPC, likewise.
+    /// Advertised gRPC URL.
     pub grpc: String,
-    /// What it shows others; none: it speaks plain text.
+    /// The identity presented to other servers; `None` for plaintext.
     pub identity: Option<Arc<Identity>>,
-    /// Whether it speaks plain text to servers on other machines.
+    /// Allows plaintext to servers on other hosts.
     pub insecure_plaintext: bool,
 }
 
-/// One server among those of its store. One that has its store alone is this too, and knows nobody.
+/// This server's view of the servers that share its store. A single server has one too, with no peers.
 #[derive(Debug)]
 pub struct Peers {
     me: Me,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) engine: Engine,
     clock: fn() -> Now,
-    /// What the engine told last, by its count of changes.
+    /// The update log, and the engine's change count when it was last refreshed.
     news: Mutex<(Option<u64>, News)>,
     others: Mutex<Others>,
-    /// What probers said to this server.
+    /// Handshakes from probers.
     pub greetings: Arc<Greetings>,
     behind: Mutex<Behind>,
-    /// Whether that lasts, for whoever serves more than edges.
+    /// Whether this server is persistently behind, for services other than xDS.
     is_behind: watch::Sender<bool>,
     share: Mutex<Share>,
     namesake: Mutex<Namesake>,
-    /// It has left the roster.
+    /// Whether this server has left the member list.
     left: Mutex<bool>,
     pub(crate) followed: Followed,
 }
@@ -89,7 +89,7 @@ fn key(name: &str) -> String {
     format!("{}{name}", keys::SERVERS)
 }
 
-/// The way to another server.
+/// Builds the gRPC endpoint for another server.
 fn door(address: &str, me: &Me) -> Result<Endpoint, Fault> {
     let uri = may_call(address, address, me.identity.is_some(), me.insecure_plaintext)?;
     Ok(Endpoint::from(uri)
@@ -99,13 +99,13 @@ fn door(address: &str, me: &Me) -> Result<Endpoint, Fault> {
         .keep_alive_while_idle(true))
 }
 
-/// What a server says stands for itself; what befell the connection is told with all that it came from.
+/// Formats a status: the server's own message, or the full cause chain of a transport error.
 fn why(status: &Status) -> String {
     std::error::Error::source(status).map_or_else(|| status.message().to_owned(), |cause| explained(&whole(cause)))
 }
 
 impl Peers {
-    /// A server that serves its edges by `engine`. Nothing is started.
+    /// Creates the peer state of a server that serves edges through `engine`. Starts no tasks.
     #[must_use]
     pub fn new(me: Me, store: Arc<dyn Store>, engine: Engine, clock: fn() -> Now) -> Self {
         if store.is_shared() {
@@ -113,7 +113,7 @@ impl Peers {
             for (url, flag) in [(&me.api, "--api-url"), (&me.grpc, "--xds-url")] {
                 if is_near(url) {
                     tracing::warn!(
-                        "others are told to reach this server at {url}, which only this machine can: say {flag}"
+                        "this server advertises {url}, which other hosts cannot reach; set {flag}"
                     );
                 }
             }
@@ -126,14 +126,14 @@ impl Peers {
         Self { me, store, engine, clock, news, others, greetings, behind, is_behind, share, namesake, left, followed }
     }
 
-    /// The controller of this server: alone, or one among several.
+    /// Creates the controller, with leader election if the store is shared.
     #[must_use]
     pub fn controller(&self) -> Controller {
         let Me { name, api, .. } = self.me.clone();
         if self.store.is_shared() { Controller::among(Named { name, api }) } else { Controller::new() }
     }
 
-    /// An edge of this server spoke of its load.
+    /// Records a load report from one of this server's edges.
     pub fn heard(&self, load: &LoadIn) {
         if self.store.is_shared() {
             let (load, now) = (load.clone(), (self.clock)().mono);
@@ -141,50 +141,50 @@ impl Peers {
         }
     }
 
-    /// Sets what the others are told of the routes of databases that this server serves.
+    /// Sets the database routes reported to other servers.
     pub fn tell_routes(&self, routes: Vec<ToldRoute>) {
         lock(&self.news).1.routes = routes;
     }
 
-    /// The same of every other server that is heard, with its name.
+    /// The database routes of reachable servers, with each server's name.
     #[must_use]
     pub fn routes_elsewhere(&self) -> Vec<(String, ToldRoute)> {
         lock(&self.others).routes((self.clock)().mono)
     }
 
-    /// Every stream of an edge at a server that is heard, with that server's name; this one's own first.
+    /// All edge streams at reachable servers, with each server's name; this server's first.
     #[must_use]
     pub fn nodes(&self) -> Vec<(String, NodeStatus)> {
         let own = self.engine.nodes().into_iter().filter(|n| n.connected).map(|n| (self.me.name.clone(), n));
         own.chain(lock(&self.others).nodes((self.clock)().mono)).collect()
     }
 
-    /// A line for each of these, held against the generation that is committed.
+    /// One API line per edge stream, relative to the committed generation.
     #[must_use]
     pub fn edge_lines(&self, generation: u64) -> Vec<EdgeLine> {
         self.nodes().into_iter().map(|(server, node)| edges::line(server, &node, generation)).collect()
     }
 
-    /// The newest generation that edges were told, here or by a server that is heard; 0: none.
+    /// The latest generation published here or by a reachable server; 0 if none.
     pub(crate) fn told(&self) -> u64 {
         let elsewhere = lock(&self.others).generations((self.clock)().mono).max();
         elsewhere.max(self.engine.tag()).unwrap_or(0)
     }
 
-    /// How many edges are connected, at all servers that are heard.
+    /// Number of edges connected to this and all reachable servers.
     #[must_use]
     pub fn edges(&self) -> usize {
         self.engine.connected() + lock(&self.others).count((self.clock)().mono)
     }
 
-    /// Whose edges are connected where.
+    /// The connected edges and the unreachable servers.
     #[must_use]
     pub fn connected(&self) -> Connected {
         let edges = self.nodes().into_iter().map(|(_, n)| n.node.id.clone()).collect();
         Connected { edges, unheard: lock(&self.others).unheard((self.clock)().mono) }
     }
 
-    /// The edges that hold all of the published generation, and could try a configuration first.
+    /// The edges that have acknowledged the whole published generation and so can run a canary.
     #[must_use]
     pub fn able(&self) -> Vec<EdgeHere> {
         let tag = self.engine.tag();
@@ -197,7 +197,7 @@ impl Peers {
         self.nodes().into_iter().filter(|(_, n)| whole(n)).map(here).collect()
     }
 
-    /// How the edge does that tries a configuration; none: it has not answered yet.
+    /// The canary edge's status; `None` if it has not responded yet.
     #[must_use]
     pub fn tried(&self, trial: &Trial) -> Option<Tried> {
         let nodes = self.nodes();
@@ -206,13 +206,13 @@ impl Peers {
         has_all.then_some(Tried::Taken)
     }
 
-    /// How far a generation has come among the edges of all servers that are heard.
+    /// Acknowledgement progress of a generation across this and all reachable servers.
     #[must_use]
     pub fn progress(&self, generation: u64) -> Progress {
         lock(&self.others).progress(self.engine.acked_by_all(generation), generation, (self.clock)().mono)
     }
 
-    /// Edges are better served elsewhere where the others serve something newer that does not come here.
+    /// Redirects edges while other servers serve a newer generation that does not arrive here.
     fn compare(&self) {
         let (Some(own), now) = (self.engine.tag(), (self.clock)().mono) else { return };
         let mut behind = lock(&self.behind);
@@ -224,20 +224,20 @@ impl Peers {
         }
         if served.lasts {
             let (newest, edges) = (served.tag, self.engine.connected());
-            tracing::warn!(own, newest, edges, "another server serves what does not come here: who asks is sent there");
+            tracing::warn!(own, newest, edges, "this server is behind another one: redirecting clients");
         } else {
-            tracing::info!(own, "this server has what the others serve: it takes edges again");
+            tracing::info!(own, "this server has caught up: accepting edges again");
         }
     }
 
-    /// Whether others serve something newer that does not come here: then probers, like edges, are better served there. Never so of a
-    /// server that hears no other.
+    /// Whether this server is persistently behind, so that probers should also move. Always false if no other server is
+    /// reachable.
     #[must_use]
     pub fn is_behind(&self) -> watch::Receiver<bool> {
         self.is_behind.subscribe()
     }
 
-    /// Sends edges on where this server has more than its share of them.
+    /// Sheds edges if this server has more than its share.
     fn share(&self) {
         let (Some(generation), now) = (self.engine.tag(), (self.clock)().mono) else { return };
         let (own, others) = (self.engine.connected(), lock(&self.others).shares(generation, now));
@@ -249,12 +249,12 @@ impl Peers {
         };
         let going = lock(&self.share).look(own, others.as_deref(), now, streams);
         if chosen && !going.is_empty() {
-            tracing::info!(own, ?others, go = going.len(), "other servers have fewer edges: some are sent there");
+            tracing::info!(own, ?others, go = going.len(), "rebalancing edges to servers that have fewer");
         }
         self.engine.spare(going, Duration::from_millis(OVER.0));
     }
 
-    /// A line for each server of the store, this one first; none where it has its store alone. `driver` is who drives.
+    /// One API line per server, this one first; empty for a single server. `driver` is the leader's name.
     #[must_use]
     pub fn lines(&self, driver: &str) -> Vec<ServerLine> {
         if !self.store.is_shared() {
@@ -278,7 +278,7 @@ impl Peers {
         all.map(|line| ServerLine { drives: line.name == driver, ..line }).collect()
     }
 
-    /// This server, the others that are there, and the probers that have greeted this one.
+    /// This server, other live servers, and probers with a recent handshake.
     #[must_use]
     pub fn present(&self) -> Vec<Present> {
         let (now, version) = ((self.clock)().mono, env!("CARGO_PKG_VERSION").to_owned());
@@ -289,14 +289,14 @@ impl Peers {
         all
     }
 
-    /// The gRPC service that the others ask.
+    /// The gRPC service that other servers poll.
     #[must_use]
     pub fn service(self: &Arc<Self>) -> ServerNewsServer<Self> {
         ServerNewsServer::from_arc(Arc::clone(self))
     }
 
-    /// Signs the roster as this `start` of the server, reads it, and takes away the rows of those who have long been gone. Gives the row of
-    /// another server that has run under this name for longer: then this one has left.
+    /// Renews this server's row as incarnation `start`, reads the member list, and deletes long-dead rows. If an older
+    /// live server has the same name, leaves the list and returns that server's row.
     pub(crate) fn sign(&self, start: u64) -> Result<Option<ServerRow>, StoreError> {
         let mut left = lock(&self.left);
         if *left {
@@ -313,7 +313,7 @@ impl Peers {
             return Ok(stands.map(|(_, row)| row));
         }
         let row = ServerRow { name, api, grpc, version, wall_ms, layout: keys::LAYOUT_NOW, start };
-        // Also in a store that is nearly full: whoever is missing there is not heard.
+        // Write even if the store is nearly full, because unlisted servers are not polled.
         let signed = self.store.txn(Txn::of(vec![Op::put(own, row.encode_to_vec())]).urgent())?;
         lock(&self.namesake).signed(signed.revision);
         let others = others.into_iter().map(|(_, written, row)| (written, row)).collect();
@@ -325,7 +325,7 @@ impl Peers {
         Ok(None)
     }
 
-    /// This server ends: the roster need not miss it first.
+    /// Removes this server's row at shutdown, so that others need not wait for it to time out.
     pub(crate) fn leave(&self) -> Result<(), StoreError> {
         if replace(&mut *lock(&self.left), true) {
             return Ok(());
@@ -333,11 +333,11 @@ impl Peers {
         self.store.txn(Txn::of(vec![Op::delete(key(&self.me.name))])).map(|_| ())
     }
 
-    /// Keeps the roster, and asks all who are there. What their edges say of load goes to `loads`, and is lost where that is full:
-    /// more comes within a second. What they refuse goes to `inputs`. `start` is the number of this start, above that of every one before.
+    /// Maintains the member list and polls all live servers. Load reports go to `loads` and are dropped if it is full;
+    /// NACKs go to `inputs`. `start` is this process's incarnation, higher than all earlier ones.
     ///
     /// # Errors
-    /// When another server runs under this one's name: nobody would hear of the edges of either.
+    /// Fails if another server has the same name, because the edges of both would go unreported.
     pub async fn run(
         self: Arc<Self>,
         start: u64,
@@ -354,9 +354,9 @@ impl Peers {
             let me = Arc::clone(&self);
             match tokio::task::spawn_blocking(move || me.sign(start)).await {
                 Ok(Ok(None)) => {}
-                Ok(Ok(Some(other))) => bail!("{} runs already at {}: choose another --name", other.name, other.api),
-                // That the store is away is said aloud by those who need it more.
-                Ok(Err(error)) => tracing::debug!("the roster is not kept: {error}"),
+                Ok(Ok(Some(other))) => bail!("{} is already running at {}: choose another --name", other.name, other.api),
+                // Other tasks already warn about an unavailable store.
+                Ok(Err(error)) => tracing::debug!("cannot update the member list: {error}"),
                 Err(_) => return Ok(()),
             }
             let there: BTreeSet<(String, String)> = lock(&self.others).there((self.clock)().mono);
@@ -386,7 +386,7 @@ impl Peers {
     ) {
         let silent = |why: String| {
             if lock(&self.others).silent(&name, why.clone()) {
-                tracing::warn!(server = name, why, "another server is not heard: what its edges see is not known here");
+                tracing::warn!(server = name, why, "server unreachable: its edges' reports are missing here");
             }
         };
         let endpoint = match door(&address, &self.me) {
@@ -410,11 +410,11 @@ impl Peers {
                 }
             };
             if heard.again {
-                tracing::info!(server = name, "another server is heard again");
+                tracing::info!(server = name, "server reachable again");
             }
             for input in heard.inputs {
                 if !matches!(input, Input::Nacked { .. }) {
-                    // Full: the next report comes within a second.
+                    // Drop if full: the next report arrives within a second.
                     let _ = loads.try_send(input);
                 } else if inputs.send(input).await.is_err() {
                     return;
@@ -426,7 +426,7 @@ impl Peers {
         }
     }
 
-    /// Asks once. A connection that failed is left: the next one shows the certificates as they stand then.
+    /// Polls once. A failed connection is dropped, so that the next one uses the current certificates.
     async fn hear(
         &self,
         name: &str,
@@ -455,7 +455,7 @@ impl ServerNews for Peers {
         expect(proven, Part::Server, None).map_err(Status::permission_denied)?;
         let asked = request.into_inner();
         if asked.format != FORMAT {
-            let why = format!("version {} of these messages is not spoken here, {FORMAT} is", asked.format);
+            let why = format!("unsupported message version {}; this server uses {FORMAT}", asked.format);
             return Err(Status::invalid_argument(why));
         }
         let mut news = lock(&self.news);

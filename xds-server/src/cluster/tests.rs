@@ -1,4 +1,4 @@
-//! One server's news told to another; time and the way between them are given.
+//! Tests of the update exchange between servers, with simulated time and no network.
 
 use crate::cluster::follow::not_older;
 use crate::cluster::fuzzing;
@@ -23,12 +23,12 @@ use tidegate_xds::server::{
 #[path = "../../../fuzz/replay.rs"]
 mod replay;
 
-/// Both clocks, at so many milliseconds of the test.
+/// Both clocks at `ms` into the test.
 fn at(ms: u64) -> Now {
     Now { mono: Mono(90_000_000_000) + Millis(ms), wall: Wall(1_700_000_000_000) + Millis(ms) }
 }
 
-/// An edge that holds `synced` and refuses `nacked`.
+/// An edge that acknowledged `synced` and rejected `nacked`.
 fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus {
     let mark = |tag| Mark { tag, age_ms: 40 };
     let refused = |tag| NackStatus { mark: mark(tag), message: "no such cluster".to_owned(), resources: Vec::new() };
@@ -54,7 +54,7 @@ fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus
     NodeStatus { node, stream, variant, connected: true, age_ms: 900, types: TypeUrl::ALL.map(one).to_vec() }
 }
 
-/// What an edge says each second: of `classes` classes, each at `places` places of two endpoints.
+/// A one-second load report for `classes` classes, each in `places` regions with two endpoints.
 fn report(edge: &str, stream: u64, (classes, places): (u32, u32)) -> LoadIn {
     let place = |p: u32| PlaceLoad {
         region: format!("aws/region-{p}"),
@@ -94,20 +94,20 @@ fn row(name: &str) -> ServerRow {
     ServerRow { name, api, grpc, version, wall_ms, layout: 1, start: 1_700_000_000_007 }
 }
 
-/// Who knows of server-2 and has not asked it yet.
+/// A peer table that lists server-2 but has not polled it.
 fn listener() -> Others {
     let mut others = Others::default();
     assert!(others.roster(vec![(5, row("server-2"))], at(0).mono).is_empty());
     others
 }
 
-/// Asks and hears at this moment.
+/// Polls once at `ms`.
 fn ask(others: &mut Others, news: &mut News, ms: u64) -> Vec<Input> {
     let told = news.tell(&others.question("server-2"), 7, at(ms));
     others.told("server-2", told, 7, (at(ms), at(ms))).unwrap().inputs
 }
 
-/// The edges and streams of load that the controller is told of, each with its age at `ms`.
+/// The load events among `inputs`, each with its age at `ms`.
 fn loads(inputs: &[Input], ms: u64) -> Vec<(u64, LoadIn)> {
     let load = |input: &Input| match input {
         Input::LoadElsewhere { at: heard, load, .. } => Some((at(ms).mono.since(*heard).0, load.clone())),
@@ -151,7 +151,7 @@ fn who_comes_late_finds_the_last_seconds_and_no_refusal_is_told_twice() {
     let ages: Vec<u64> = loads(&first, 29_500).into_iter().map(|(age, _)| age).collect();
     assert_eq!(ages, (0..12).rev().map(|s| s * 1_000 + 500).collect::<Vec<_>>(), "a full window, at once");
     assert_eq!(refusals(&first), 1);
-    // It is away for longer than anything is kept; meanwhile one edge leaves.
+    // The reader is away for longer than the retention, and one edge leaves meanwhile.
     news.edges(&[node(1, "edge-1", 6, Some(7))], at(30_000).mono);
     for second in 40..60 {
         news.load(report("edge-1", 1, (1, 1)), at(second * 1_000).mono);
@@ -159,7 +159,7 @@ fn who_comes_late_finds_the_last_seconds_and_no_refusal_is_told_twice() {
     let again = ask(&mut others, &mut news, 59_000);
     assert_eq!((loads(&again, 59_000).len(), refusals(&again)), (13, 0));
     assert_eq!(others.nodes(at(59_000).mono).len(), 1);
-    // Another process under the same name begins anew: its streams are others.
+    // A new process with the same name has different streams.
     let mut after = News::new("server-2".to_owned(), 2);
     after.edges(&[node(1, "edge-3", 6, Some(7))], at(59_500).mono);
     assert_eq!(refusals(&ask(&mut others, &mut after, 60_000)), 1);
@@ -197,9 +197,9 @@ fn a_generation_counts_as_held_when_the_edges_of_all_hold_it() {
         (found.acked, found.outstanding)
     };
     assert_eq!(of(&others, own(&[]), 0), (4, vec!["edge-1".to_owned()]));
-    // edge-2 has just moved there, and its old stream here is not known to be dead yet.
+    // edge-2 has just moved there, and its old stream here has not timed out yet.
     assert_eq!(of(&others, own(&["edge-2"]), 0), (4, vec!["edge-1".to_owned()]));
-    // Who does not answer any more has no say, and is named.
+    // An unreachable server's edges are not counted, and it is listed as unreachable.
     assert_eq!(of(&others, own(&[]), 2_000), (3, vec![]));
     assert_eq!(others.unheard(at(2_000).mono), ["server-2"]);
 }
@@ -214,7 +214,7 @@ fn clocks_are_compared_by_half_the_round_trip() {
     assert_eq!(loads(&heard.inputs, 120), [(120, opened("edge-1", 1))], "100 ms there, 20 ms on the way");
     let line = &others.lines(at(120).mono)[0];
     assert_eq!((line.ahead_ms, line.ahead_error_ms, line.state.as_str()), (Some(750), 21, "alive"));
-    // It serves another generation than this server, and goes on so.
+    // It keeps serving a different generation from this server.
     let told = news.tell(&others.question("server-2"), 6, at(4_000));
     others.told("server-2", told, 7, (at(4_000), at(4_000))).unwrap();
     assert_eq!(others.lines(at(4_000).mono)[0].apart_ms, 3_880);
@@ -227,7 +227,7 @@ fn an_address_that_leads_elsewhere_is_not_believed() {
     let told = news.tell(&others.question("server-2"), 7, at(0));
     let why = others.told("server-2", told, 7, (at(0), at(0))).unwrap_err();
     assert!(why.contains("leads to server-1") && why.contains("--xds-url"), "{why}");
-    assert!(others.silent("server-2", why.clone()) && !others.silent("server-2", why), "told once");
+    assert!(others.silent("server-2", why.clone()) && !others.silent("server-2", why), "reported once");
     let line = &others.lines(at(0).mono)[0];
     assert!(line.state == "unheard" && line.why_not.contains("server-1"), "{line:?}");
 }
@@ -244,7 +244,7 @@ fn who_does_not_sign_is_missed_and_then_struck_off() {
     assert_eq!((others.there(now).len(), others.lines(now)[0].state.as_str()), (0, "silent"));
     look(&mut others, 6, 0);
     assert_eq!(others.there(now).len(), 1, "it has come back");
-    // One that the store has lost goes on serving its edges: who hears it goes on asking.
+    // A server cut off from the store still serves its edges, so it is polled while reachable.
     ask(&mut others, &mut News::new("server-2".to_owned(), 1), 1_000);
     for _ in 0..70 {
         assert!(look(&mut others, 6, 2_000).is_empty());
@@ -255,7 +255,7 @@ fn who_does_not_sign_is_missed_and_then_struck_off() {
     assert!(others.lines(at(3_000).mono).is_empty());
 }
 
-/// Edges by their streams at some servers, which all hear each other; time goes by in seconds.
+/// Simulates edge streams on mutually reachable servers, in one-second steps.
 struct Crowd {
     at: Vec<BTreeMap<u64, String>>,
     shares: Vec<Share>,
@@ -282,8 +282,8 @@ impl Crowd {
         self.at.iter().map(BTreeMap::len).collect()
     }
 
-    /// So many seconds pass. In each of them one of those goes whom a server lets go, and comes to the one that `next` says; how many
-    /// went. `level` is whether all serve the same.
+    /// Advances time. Each second, each server closes one of its chosen streams and the edge moves to server `next`.
+    /// Returns the number of moves. `level` is whether all servers serve the same generation.
     fn pass(&mut self, seconds: u64, level: bool, next: impl Fn(usize) -> usize) -> usize {
         let mut went = 0;
         for _ in 0..seconds {
@@ -307,11 +307,11 @@ impl Crowd {
 fn a_server_that_joins_takes_its_share_and_then_nobody_moves() {
     let mut crowd = Crowd::of(&[45, 45, 0]);
     let next = |server| (server + 1) % 3;
-    assert_eq!(crowd.pass(100, true, next), 0, "others may be about to come");
-    assert!(crowd.pass(500, true, next) <= 60, "each goes twice at the most");
+    assert_eq!(crowd.pass(100, true, next), 0, "more servers may be about to join");
+    assert!(crowd.pass(500, true, next) <= 60, "each edge moves at most twice");
     assert_eq!(crowd.counts(), [30, 30, 30]);
     assert_eq!(crowd.pass(7_200, true, next), 0);
-    // Few edges cannot be even.
+    // Small counts cannot be split evenly.
     let other = |server| 1 - server;
     for (counts, moves) in [([2, 1], 0), ([3, 0], 1), ([11, 9], 0), ([0, 0], 0)] {
         assert_eq!(Crowd::of(&counts).pass(7_200, true, other), moves, "{counts:?}");
@@ -322,9 +322,9 @@ fn a_server_that_joins_takes_its_share_and_then_nobody_moves() {
 fn nobody_is_sent_on_while_servers_differ_and_nobody_for_ever_who_comes_back() {
     let mut crowd = Crowd::of(&[10, 0]);
     assert_eq!(crowd.pass(600, false, |server| 1 - server), 0);
-    // They know this server alone.
-    assert_eq!(crowd.pass(3_600, true, |server| server), 20, "each is let go twice");
-    // A generation that comes in the middle holds back who has not gone yet.
+    // These edges know only this server.
+    assert_eq!(crowd.pass(3_600, true, |server| server), 20, "each is disconnected twice");
+    // A new generation pauses the remaining moves.
     let mut crowd = Crowd::of(&[40, 0]);
     let went = crowd.pass(130, true, |server| 1 - server);
     assert!(went > 0 && went < 20, "{went}");
@@ -334,7 +334,7 @@ fn nobody_is_sent_on_while_servers_differ_and_nobody_for_ever_who_comes_back() {
 #[test]
 fn shares_are_known_while_all_are_heard_and_serve_the_same() {
     let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
-    assert_eq!(others.shares(7, at(0).mono), None, "it was not asked yet");
+    assert_eq!(others.shares(7, at(0).mono), None, "not polled yet");
     news.edges(&[node(1, "edge-1", 7, None), node(2, "edge-2", 7, None)], at(0).mono);
     ask(&mut others, &mut news, 0);
     assert_eq!(others.shares(7, at(0).mono), Some(vec![2]));
@@ -346,9 +346,9 @@ fn a_store_that_was_put_back_from_an_older_copy_is_known() {
     for (stands, served, driver, seen, older) in [
         (Some(7), 7, 900, 890, None),
         (Some(9), 7, 900, 890, None),
-        (Some(6), 7, 900, 890, Some("generation 6, and edges were told 7")),
-        (Some(7), 7, 500, 890, Some("revision 500, and was of 890")),
-        // The driver has resigned; the store was restored from a backup; it was emptied.
+        (Some(6), 7, 900, 890, Some("generation 6, but edges were sent 7")),
+        (Some(7), 7, 500, 890, Some("revision 500, but had 890")),
+        // The leader resigned; the store was restored from a backup; the store was emptied.
         (Some(7), 7, 0, 890, None),
         (Some(17_000_000_000), 7, 5, 890, None),
         (None, 7, 5, 890, None),
@@ -361,7 +361,7 @@ fn a_store_that_was_put_back_from_an_older_copy_is_known() {
     }
 }
 
-/// Copying one machine's flags to another is enough to have two.
+/// Copying one host's flags to another is enough to cause a duplicate name.
 #[tokio::test]
 async fn of_two_servers_with_one_name_the_later_one_goes_and_a_restart_does_not() {
     let store: Arc<dyn Store> = Arc::new(Memory::new(Arc::new(|| at(0).mono), 100));
@@ -378,22 +378,22 @@ async fn of_two_servers_with_one_name_the_later_one_goes_and_a_restart_does_not(
         Peers::new(me, Arc::clone(&store), engine.clone(), || at(0))
     };
     let signed = |by: &Peers, start: u64| by.sign(start).unwrap().map(|other| other.api);
-    // The one before was killed, and what it wrote last comes late.
+    // The previous process was killed, and its last write arrives late.
     let (before, first) = (server("192.0.2.1"), server("192.0.2.1"));
     assert_eq!([signed(&before, 4), signed(&first, 5), signed(&before, 4)], [None, None, None]);
-    assert!((0..5).all(|_| signed(&first, 5).is_none()), "it goes on at once");
+    assert!((0..5).all(|_| signed(&first, 5).is_none()), "the restarted server continues");
 
     let second = server("192.0.2.2");
     let went: Vec<Option<String>> =
         (0..3).map(|_| (signed(&second, 6), signed(&first, 5))).map(|(second, first)| second.or(first)).collect();
     assert_eq!(went, [None, None, Some("http://192.0.2.1:8400".to_owned())]);
-    // What it leaves is not its own row.
+    // The duplicate must not delete the other server's row.
     second.leave().unwrap();
     assert_eq!(store.range(keys::SERVERS).unwrap().1.len(), 1);
     assert!((0..5).all(|_| signed(&first, 5).is_none()));
 }
 
-/// What docs/operations.md says of the traffic between servers.
+/// Checks the documented volume of traffic between servers.
 #[test]
 fn a_thousand_edges_cost_the_other_server_so_many_bytes_a_second() {
     let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
@@ -417,12 +417,12 @@ fn a_thousand_edges_cost_the_other_server_so_many_bytes_a_second() {
     }
     news.edges(&nodes(8), at(1_100).mono);
     let generation = ask(&mut news, 1_100);
-    println!("{second} bytes a second, {generation} bytes for a generation that all have taken");
+    println!("{second} bytes per second, {generation} bytes per acknowledged generation");
     assert!(second < 200_000 && generation < 200_000, "{second}, {generation}");
 }
 
-/// The bytes of every message, kept. After a change that is meant: `UPDATE_GOLDEN=1 cargo test -p tidegate-peers golden`, and a
-/// new version where an older server could not read it.
+/// Golden bytes of every message. After an intended change, run `UPDATE_GOLDEN=1 cargo test -p tidegate-peers golden`,
+/// and bump the version if an older server could not read the result.
 #[test]
 fn golden_bytes() {
     let mut news = News::new("server-2".to_owned(), 1_700_000_000_000);
@@ -447,10 +447,10 @@ fn golden_bytes() {
         std::fs::write(replay::folder("server_news").join("told"), &made[2].1).unwrap();
     }
     assert_eq!(text, std::fs::read_to_string(&path).unwrap_or_default());
-    // The row of a server of before has no number of its start.
+    // An older server's row has no incarnation.
     let older = made[0].1.strip_suffix(&[0x38, 0x87, 0xd0, 0x95, 0xff, 0xbc, 0x31][..]).unwrap();
     assert_eq!(ServerRow::decode(older).unwrap(), ServerRow { start: 0, ..row("server-2") });
-    // A field that a newer server adds is passed over.
+    // Fields added by a newer server are ignored.
     let newer = [made[2].1.as_slice(), &[0xf8, 0x06, 0x01]].concat();
     assert_eq!(NewsTold::decode(newer.as_slice()).unwrap(), NewsTold::decode(made[2].1.as_slice()).unwrap());
 }

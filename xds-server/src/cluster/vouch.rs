@@ -1,5 +1,5 @@
-//! Finds out whether this server is behind the edges that have come from another one
-//! (`docs/decisions/0108-a-server-vouches-before-it-changes-an-edge.md`).
+//! Confirms that this server is not behind before it changes an edge that came from another server
+//! (`docs/concepts/high-availability.md`).
 
 use crate::cluster::Home;
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use std::time::Duration;
 use tidegate_controller::persist;
 use tidegate_xds::server::Vouched;
 
-/// Between two questions: each answer wakes all streams.
+/// Minimum interval between checks, because each result wakes all streams.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Runs for ever. One answer serves all that wait.
+/// Never returns. One check serves all waiting streams.
 pub async fn vouch(home: Arc<impl Home>) {
     let (engine, mut settled) = (&home.peers().engine, true);
     loop {
         if settled {
             engine.doubted().await;
         }
-        // Before the read: it says nothing of who comes later.
+        // Capture the streams before the read, which proves nothing about streams that open later.
         let (streams, asking) = (engine.streams(), Arc::clone(&home));
         let tag = tokio::task::spawn_blocking(move || newest(&*asking)).await.ok().flatten();
         settled = tag.map(|tag| engine.vouch(Vouched { streams, tag })).is_some();
@@ -25,10 +25,10 @@ pub async fn vouch(home: Arc<impl Home>) {
     }
 }
 
-/// The newest generation that any edge can hold; none: that is not known, or a route is still to be published. Blocks.
+/// The latest generation that any edge can have; `None` if unknown or if a route is still unpublished. Blocks.
 ///
-/// A plan is kept before it is published, so the store knows, unless it has gone back. Other servers do not: the only one that
-/// had published a plan may be the one that died.
+/// Plans are stored before they are published, so the store is authoritative unless it was rolled back. Other servers
+/// are not: the only one that published a plan may have died.
 fn newest(home: &impl Home) -> Option<u64> {
     let told = home.peers().told();
     let stands = persist::committed(&*home.peers().store).ok()??.generation;

@@ -1,6 +1,5 @@
-//! News of edges as messages, and back.
-//!
-//! Owns the form: names once per answer, counts in rows. Refuses an answer whose parts do not fit together.
+//! Encodes and decodes edge updates between servers. Names are sent once per response and counts in flat rows.
+//! Inconsistent responses are rejected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +9,10 @@ use tidegate_proto::v1::{LoadWord, NewsTold, ToldClass, ToldEdge, ToldLoad, Told
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{Mark, NackStatus, NodeInfo, NodeStatus, PeerInfo, TypeStatus, Variant};
 
-/// The version of the messages.
+/// Message format version.
 pub(crate) const FORMAT: u32 = 1;
 
-/// How a stream stands.
+/// Encodes a stream's state.
 pub(crate) fn edge(of: &NodeStatus) -> ToldEdge {
     let one = |t: &TypeStatus| {
         let answered = t.nacked.as_ref().map(|n| n.mark).or(t.acked);
@@ -39,7 +38,7 @@ pub(crate) fn edge(of: &NodeStatus) -> ToldEdge {
     }
 }
 
-/// The same after more time.
+/// Adds `by` to the ages in a stream's state.
 pub(crate) fn later(of: &ToldEdge, by: Millis) -> ToldEdge {
     let mut edge = of.clone();
     edge.connected_ms = edge.connected_ms.saturating_add(by.0);
@@ -49,7 +48,7 @@ pub(crate) fn later(of: &ToldEdge, by: Millis) -> ToldEdge {
     edge
 }
 
-/// Whether two say the same, however old each is.
+/// Compares two stream states, ignoring their ages.
 pub(crate) fn same(a: &ToldEdge, b: &ToldEdge) -> bool {
     let ageless = |t: &ToldType| ToldType { answered_ms: 0, ..t.clone() };
     (a.stream, &a.node, &a.group, &a.agent, &a.peer, &a.variant)
@@ -57,7 +56,7 @@ pub(crate) fn same(a: &ToldEdge, b: &ToldEdge) -> bool {
         && a.types.iter().map(ageless).eq(b.types.iter().map(ageless))
 }
 
-/// A stream as its own server shows it, but for what nobody reads from afar: how often it answered, and what it refused.
+/// Decodes a stream's state. Response counts and rejected resources are not transmitted.
 pub(crate) fn node(of: &ToldEdge) -> NodeStatus {
     let one = |t: &ToldType| {
         let mark = |tag| Mark { tag, age_ms: t.answered_ms };
@@ -90,7 +89,7 @@ pub(crate) fn node(of: &ToldEdge) -> NodeStatus {
     }
 }
 
-/// Names by their place in an answer.
+/// The string table of a response.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     pub(crate) all: Vec<String>,
@@ -108,7 +107,7 @@ impl Names {
     }
 }
 
-/// A word on load; without its endpoints where their indexes are of another revision than `revision`.
+/// Encodes a load event, omitting endpoint rows whose indexes are not for `revision`.
 pub(crate) fn load(names: &mut Names, of: &LoadIn, age: Millis, revision: Revision) -> ToldLoad {
     let bare = |word: LoadWord, edge: u32, stream: u64| ToldLoad {
         word: word.into(),
@@ -143,30 +142,30 @@ fn class(names: &mut Names, of: &ClassLoad) -> ToldClass {
     told
 }
 
-/// What an answer says of load, each with its age.
+/// Decodes a response's load events, each with its age.
 ///
 /// # Errors
-/// In words, when it is of another version or does not fit together: nothing of it is to be used.
+/// Fails if the version differs or the response is inconsistent. The whole response must then be discarded.
 pub(crate) fn loads(told: &NewsTold) -> Result<Vec<(Millis, LoadIn)>, String> {
     if told.format != FORMAT {
-        return Err(format!("it speaks version {} of these messages, this server {FORMAT}", told.format));
+        return Err(format!("it uses message version {}, but this server uses {FORMAT}", told.format));
     }
     let revision = match told.revision.len() {
         0 => Revision::default(),
-        _ => Revision(told.revision.as_slice().try_into().map_err(|_| "a fleet revision has 32 bytes".to_owned())?),
+        _ => Revision(told.revision.as_slice().try_into().map_err(|_| "a fleet revision must be 32 bytes".to_owned())?),
     };
     told.loads.iter().map(|load| Ok((Millis(load.age_ms), load_in(load, &told.names, revision)?))).collect()
 }
 
 fn name(names: &[String], place: u64) -> Result<String, String> {
     let named = usize::try_from(place).ok().and_then(|place| names.get(place));
-    named.cloned().ok_or_else(|| format!("name {place} of {} is not there", names.len()))
+    named.cloned().ok_or_else(|| format!("name index {place} is out of range for {} names", names.len()))
 }
 
-/// Rows of `N` numbers each.
+/// Splits `numbers` into rows of `N`.
 fn rows<const N: usize>(numbers: &[u64]) -> Result<&[[u64; N]], String> {
     let (rows, rest) = numbers.as_chunks::<N>();
-    if rest.is_empty() { Ok(rows) } else { Err(format!("{} numbers are no rows of {N}", numbers.len())) }
+    if rest.is_empty() { Ok(rows) } else { Err(format!("{} numbers do not divide into rows of {N}", numbers.len())) }
 }
 
 fn load_in(of: &ToldLoad, names: &[String], revision: Revision) -> Result<LoadIn, String> {
@@ -175,7 +174,7 @@ fn load_in(of: &ToldLoad, names: &[String], revision: Revision) -> Result<LoadIn
         Ok(LoadWord::Opened) => return Ok(LoadIn::Opened { edge, stream }),
         Ok(LoadWord::Gone) => return Ok(LoadIn::Gone { edge, stream }),
         Ok(LoadWord::Reported) => {}
-        Err(_) => return Err(format!("nothing is known of the word {}", of.word)),
+        Err(_) => return Err(format!("unknown load event type {}", of.word)),
     }
     let place = |[region, issued, errors, open, timed, took]: &[u64; 6]| {
         let region = name(names, *region)?;
@@ -188,7 +187,7 @@ fn load_in(of: &ToldLoad, names: &[String], revision: Revision) -> Result<LoadIn
         Ok(ClassLoad { class, interval, dropped: c.dropped, places })
     };
     let endpoint = |[endpoint, issued, errors, timed, took]: &[u64; 5]| {
-        let endpoint = EndpointIx(u32::try_from(*endpoint).map_err(|_| format!("{endpoint} is no endpoint"))?);
+        let endpoint = EndpointIx(u32::try_from(*endpoint).map_err(|_| format!("{endpoint} is not a valid endpoint index"))?);
         Ok(EndpointLoad { endpoint, issued: *issued, errors: *errors, timed: *timed, took: Millis(*took) })
     };
     let classes = of.classes.iter().map(class).collect::<Result<_, String>>()?;

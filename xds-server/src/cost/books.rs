@@ -1,4 +1,5 @@
-//! The file `books`: a SHA-256 and the record that it is of. It is replaced whole, so a crash leaves the old one or the new.
+//! The cost state file `books`: a SHA-256 followed by the record. It is replaced atomically, so a crash leaves either
+//! the old or the new version.
 
 use anyhow::{Context, Result};
 use std::fs::{self, File};
@@ -19,10 +20,10 @@ pub(crate) fn write(dir: &Path, kept: &KeptBooks) -> Result<()> {
         fs::rename(&new, dir.join(FILE))?;
         File::open(dir)?.sync_all()
     };
-    replace().with_context(|| format!("the books cannot be written in {}", dir.display()))
+    replace().with_context(|| format!("cannot write the cost state in {}", dir.display()))
 }
 
-/// No server stays down for its books: without them money only moves later.
+/// Reads the saved cost state. A damaged file never blocks startup: losing it only delays cost moves.
 pub(crate) fn read(dir: &Path) -> Option<KeptBooks> {
     let path = Some(dir.join(FILE)).filter(|path| path.exists())?;
     let checked = || {
@@ -32,7 +33,7 @@ pub(crate) fn read(dir: &Path) -> Option<KeptBooks> {
     };
     let set_aside = |why: anyhow::Error| {
         let aside = fs::rename(&path, dir.join("books.damaged")).map_or("", |()| ", and kept as books.damaged");
-        tracing::error!("{} is ignored{aside}: {why}; regret and this month's spending begin at zero", path.display());
+        tracing::error!("{} is ignored{aside}: {why}; regret and this month's spending restart at zero", path.display());
     };
     checked().map_err(set_aside).ok()
 }

@@ -1,4 +1,4 @@
-//! History as CSV: cost records in FOCUS columns, and readings as a backtest takes them.
+//! Exports history as CSV: cost records in FOCUS columns, and readings in the backtest's input format.
 
 use crate::cost::{Market, lock};
 use std::sync::Arc;
@@ -6,30 +6,30 @@ use tidegate_api::{ApiError, Code};
 use tidegate_domain::Wall;
 use tidegate_feeds::{write_focus, write_trace};
 
-/// An answer is made in memory, so it is of a day at most.
+/// Exports are built in memory, so they are limited to one day.
 const SPAN_MAX_MS: i64 = 86_400_000;
 
-/// The query of an export, in milliseconds since 1970. Spans that meet count each record once.
+/// The time range of an export, in Unix milliseconds. Adjacent ranges never share a record.
 #[derive(Debug, Clone, Copy, serde::Deserialize)]
 pub(crate) struct Span {
     from: i64,
-    /// None: until now, with the hour that is begun.
+    /// Defaults to now, including the current partial hour.
     to: Option<i64>,
 }
 
 impl Market {
-    /// `what` is `costs` or `readings`.
+    /// Exports `costs` or `readings`, as named by `what`.
     ///
     /// # Errors
-    /// It is neither, the span is longer than a day, or the history is not there or cannot be read.
+    /// Fails if `what` is unknown, the range exceeds a day, or the history is missing or unreadable.
     pub(crate) async fn export(self: &Arc<Self>, what: &str, span: Span) -> Result<Vec<u8>, Box<ApiError>> {
         let (from, to) = (Wall(span.from), span.to.map_or((self.now)().wall, Wall));
         if !(0..=SPAN_MAX_MS).contains(&to.0.saturating_sub(from.0)) {
             return Err(
-                ApiError::new(Code::BadRequest, "`to` is not within a day after `from`", "ask day by day").into()
+                ApiError::new(Code::BadRequest, "`to` is not within a day after `from`", "request one day at a time").into()
             );
         }
-        let none = || ApiError::new(Code::NotFound, "this server has no history", "`tidegate cost feeds` says why");
+        let none = || ApiError::new(Code::NotFound, "this server has no history", "run `tidegate cost feeds` for the cause");
         let history = self.history.get().ok_or_else(none)?;
         let _turn = self.exporting.acquire().await;
         self.flush().await;
@@ -50,7 +50,7 @@ impl Market {
             }
             _ => {
                 return Err(
-                    ApiError::new(Code::NotFound, format!("there are no `{what}`"), "write costs or readings").into()
+                    ApiError::new(Code::NotFound, format!("unknown export `{what}`"), "use costs or readings").into()
                 );
             }
         };
@@ -62,6 +62,6 @@ fn failed(why: impl std::fmt::Display) -> Box<ApiError> {
     Box::new(ApiError::new(
         Code::Internal,
         format!("the history cannot be read: {why}"),
-        "`tidegate cost feeds` says how it fares",
+        "run `tidegate cost feeds` for details",
     ))
 }

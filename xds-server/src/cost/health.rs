@@ -1,5 +1,5 @@
-//! How feeds, figures and books fare: in full, as checks, and as a line of the status. Nothing here is worse than a warning:
-//! traffic is as safe without prices as with them.
+//! Health of feeds, prices and cost state, as a full report, as checks and as a status line. Problems are only
+//! warnings, because traffic safety does not depend on prices.
 
 use crate::cost::told::{is_refusal, micros, month};
 use crate::cost::{Market, lock};
@@ -50,24 +50,24 @@ impl Market {
         }
     }
 
-    /// For `tidegate check`; none where there are no prices, feeds or notices.
+    /// Checks for `tidegate check`; empty if there are no prices, feeds or notices.
     #[must_use]
     pub(crate) fn checks(&self, model: &Model) -> Vec<CheckLine> {
         let CostFeeds { feeds, pools, notices, believed, doubted, unkept, .. } = self.feeds(model);
         if model.fleet.economics.is_none() && feeds.is_empty() && notices.is_empty() {
             return Vec::new();
         }
-        let failing = feeds.iter().filter(|f| !f.failing.is_empty()).map(|f| format!("feed {} fails", f.name));
-        let stale = pools.iter().filter(|p| p.stale).map(|p| format!("a figure of {} is stale or missing", p.region));
+        let failing = feeds.iter().filter(|f| !f.failing.is_empty()).map(|f| format!("feed {} is failing", f.name));
+        let stale = pools.iter().filter(|p| p.stale).map(|p| format!("a figure for {} is stale or missing", p.region));
         let passed = month(model).into_iter().filter(|s| s.passed).map(|s| format!("{} is over its budget", s.service));
         let evicted = notices.iter().map(|n| format!("{} is being evicted", n.endpoint));
         let all: [(&str, Vec<String>, String, &str); 6] = [
             ("the feeds answer", failing.collect(), counted(feeds.len(), "feed"), "feeds"),
             ("every price is fresh", stale.collect(), counted(pools.len(), "pool"), "feeds"),
-            ("readings are believed", doubted, format!("{believed} since the start"), "unbelieved"),
-            ("books and history are kept", unkept, "no write fails".to_owned(), "books"),
-            ("budgets hold", passed.collect(), "none is passed".to_owned(), "budget"),
-            ("no machine is being evicted", evicted.collect(), "no notice".to_owned(), "eviction"),
+            ("readings are believed", doubted, format!("{believed} accepted since startup"), "unbelieved"),
+            ("books and history are kept", unkept, "no write errors".to_owned(), "books"),
+            ("budgets hold", passed.collect(), "none exceeded".to_owned(), "budget"),
+            ("no machine is being evicted", evicted.collect(), "no notices".to_owned(), "eviction"),
         ];
         let lines = all.map(|(name, wrong, well, runbook)| {
             let mend = format!("see docs/runbooks/{runbook}.md");
@@ -81,7 +81,7 @@ impl Market {
         lines.into()
     }
 
-    /// For `tidegate status`; none as for [`Self::checks`].
+    /// The cost line of `tidegate status`; `None` if [`Self::checks`] is empty.
     #[must_use]
     pub(crate) fn status(&self, model: &Model) -> Option<String> {
         let checks = Some(self.checks(model)).filter(|checks| !checks.is_empty())?;
@@ -92,7 +92,7 @@ impl Market {
         let rulings = &model.economy.weighed.rulings;
         let (moving, refused) =
             (rulings.iter().filter(|r| r.stay.is_none()).count(), rulings.iter().filter(|r| is_refusal(r)).count());
-        said.push(format!("{} weighed: {moving} moving, {refused} refused a move", counted(rulings.len(), "split")));
+        said.push(format!("{} evaluated: {moving} moving, {refused} blocked", counted(rulings.len(), "split")));
         Some(said.join(" · "))
     }
 }
@@ -121,7 +121,7 @@ fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {
     economics.pools.iter().map(line).collect()
 }
 
-/// The controller only counts what it does not believe. To name it, the kernel is asked again.
+/// Explains why a reading was rejected by validating it again, because the controller only counts rejections.
 fn doubt(fleet: &Fleet, reading: &Reading) -> Option<String> {
     let Fact::Region(_, signal) = reading.fact else { return None };
     let why = believe(fleet, &mut Vec::new(), &reading.clone().arrive(reading.available_at).ok()?).err()?;

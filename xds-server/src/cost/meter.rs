@@ -1,4 +1,5 @@
-//! Sums what every tick costs into a record for each hour, class, region and term. A machine: it is told the time.
+//! Accumulates each tick's cost into hourly records per class, region and term. A pure state machine: the caller
+//! supplies the time.
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
@@ -7,7 +8,7 @@ use tidegate_domain::{
 use tidegate_feeds::CostRecord;
 use tidegate_store::record::KeptBooks;
 
-/// By names: an hour outlasts a configuration.
+/// Keyed by names rather than indexes, because the configuration can change within an hour.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     weighings: u64,
@@ -17,12 +18,12 @@ pub(crate) struct Meter {
     accounts: BTreeMap<(String, Option<Name>), Seen>,
 }
 
-/// An account when it was last looked at.
+/// An account's state at the previous tick.
 #[derive(Debug, Default)]
 struct Seen {
     moving: PicoDollars,
     shares: BTreeMap<RegionName, Bps>,
-    /// Who gained most when the shares last changed: a move is booked a tick after it has begun.
+    /// The region that gained most in the last share change. A move is recorded one tick after it starts.
     receiver: Option<RegionName>,
 }
 
@@ -31,7 +32,7 @@ fn account(fleet: &Fleet, class: ClassIx, group: Option<GroupIx>) -> (String, Op
 }
 
 impl Meter {
-    /// The moves in these books have been metered.
+    /// Creates a meter that treats the moves in the saved cost state as already metered.
     pub(crate) fn after(kept: &KeptBooks) -> Self {
         let accounts = kept
             .books
@@ -41,7 +42,8 @@ impl Meter {
         Self { accounts: accounts.collect(), ..Self::default() }
     }
 
-    /// Books the ticks up to number `weighings` as `sheets` say. Gives the records of the hour that has ended before them, if one has.
+    /// Records the ticks up to evaluation number `weighings` at the rates in `sheets`. Returns the records of the
+    /// previous hour if it has just ended.
     pub(crate) fn book(&mut self, fleet: &Fleet, weighings: u64, sheets: &[Sheet], now: Wall) -> Vec<CostRecord> {
         let ticks = weighings.saturating_sub(std::mem::replace(&mut self.weighings, weighings));
         let Some(economics) = &fleet.economics else { return self.end(now) };
@@ -86,7 +88,7 @@ impl Meter {
         seen.moving = sheet.totals.moving;
     }
 
-    /// The hour that is begun, up to `end`.
+    /// Returns the records of the current partial hour, up to `end`.
     pub(crate) fn begun(&self, end: Wall) -> Vec<CostRecord> {
         let start = self.start.unwrap_or(end).min(end);
         let records = self.sums.iter().map(|((service, class, region, term), cost)| {
@@ -96,7 +98,7 @@ impl Meter {
         records.collect()
     }
 
-    /// The same, and it is forgotten.
+    /// Like [`Self::begun`], but also resets the hour.
     pub(crate) fn end(&mut self, end: Wall) -> Vec<CostRecord> {
         let records = self.begun(end);
         (self.start, self.sums) = Default::default();

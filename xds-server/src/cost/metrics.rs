@@ -1,5 +1,5 @@
-//! Money for Prometheus. What alerts read is there without labels, as zero, where nothing is weighed. No series is by class:
-//! a fleet may have ten thousand, and their costs are in the history.
+//! Prometheus metrics for cost. Series used by alerts have no labels and are zero when nothing is evaluated. There are
+//! no per-class series, because a fleet may have ten thousand classes; their costs are in the history.
 
 use crate::cost::Market;
 use crate::cost::told::{month, outcome};
@@ -25,7 +25,7 @@ impl Page {
 }
 
 impl Market {
-    /// In Prometheus's text format; empty before the first picture.
+    /// Renders the metrics in Prometheus text format; empty before the first snapshot.
     #[must_use]
     pub(crate) fn page(&self, model: Option<&Model>) -> String {
         model.and_then(|model| self.written(model).ok()).unwrap_or_default()
@@ -46,23 +46,23 @@ impl Market {
             ),
             (
                 "budgets_passed",
-                "Services over a budget of this month.",
+                "Services that have exceeded a budget this month.",
                 month(model).iter().filter(|s| s.passed).count(),
             ),
-            ("endpoints_evicted", "Endpoints under a notice of eviction.", model.economy.weighed.evicted.len()),
-            ("unkept", "Of books and history, how many cannot be written.", all.unkept.len()),
+            ("endpoints_evicted", "Endpoints with an active eviction notice.", model.economy.weighed.evicted.len()),
+            ("unkept", "Number of cost outputs (cost state, history) that cannot be written.", all.unkept.len()),
         ] {
             page.gauge(name, help)?.set(count as f64);
         }
         let polls =
-            page.counters("feed_polls_total", "Polls: ok, or the cause of their failure.", &["feed", "outcome"])?;
+            page.counters("feed_polls_total", "Feed polls by outcome: ok or the cause of the failure.", &["feed", "outcome"])?;
         for feed in self.polled() {
             let good = feed.polls - feed.failures.values().sum::<u64>();
             for (outcome, count) in feed.failures.iter().map(|(cause, n)| (cause.word(), *n)).chain([("ok", good)]) {
                 polls.with_label_values(&[feed.name.as_str(), outcome]).inc_by(count);
             }
         }
-        let records = page.counters("history_records_total", "Readings and cost records.", &["outcome"])?;
+        let records = page.counters("history_records_total", "Readings and cost records written to the history or dropped.", &["outcome"])?;
         if let Some(status) = self.history.get().map(|history| history.status()) {
             records.with_label_values(&["written"]).inc_by(status.written);
             records.with_label_values(&["dropped"]).inc_by(status.dropped);
@@ -74,11 +74,11 @@ impl Market {
 }
 
 fn figures(page: &Page, all: &CostFeeds) -> Result<()> {
-    let readings = page.counters("readings_total", "Readings: believed, or why not.", &["outcome"])?;
+    let readings = page.counters("readings_total", "Feed readings by outcome: believed (accepted) or the reason for rejection.", &["outcome"])?;
     readings.with_label_values(&["believed"]).inc_by(all.believed);
     all.unbelieved.iter().for_each(|(why, count)| readings.with_label_values(&[why]).inc_by(*count));
-    let price = page.gauges("machine_hour_dollars", "The price that is believed.", &["region", "bought"])?;
-    let carbon = page.gauges("grid_grams_per_kwh", "The CO2e that is believed.", &["region"])?;
+    let price = page.gauges("machine_hour_dollars", "Accepted price per instance-hour in US dollars.", &["region", "bought"])?;
+    let carbon = page.gauges("grid_grams_per_kwh", "Accepted grid carbon intensity in grams of CO2e per kWh.", &["region"])?;
     for pool in &all.pools {
         for (bought, micros) in
             pool.spot_micros.map(|m| ("spot", m)).into_iter().chain([("on_demand", pool.on_demand_micros)])
@@ -92,10 +92,10 @@ fn figures(page: &Page, all: &CostFeeds) -> Result<()> {
     Ok(())
 }
 
-/// Gauges: a class that is dropped takes its sums along.
+/// These are gauges because removing a class removes its totals.
 fn books(page: &Page, model: &Model) -> Result<()> {
-    let sums = page.gauges("booked_dollars", "Since the books were opened, all classes together.", &["sum"])?;
-    let carbon = page.gauge("booked_carbon_grams", "CO2e since the books were opened.")?;
+    let sums = page.gauges("booked_dollars", "Cost totals of all classes since cost tracking began, in US dollars.", &["sum"])?;
+    let carbon = page.gauge("booked_carbon_grams", "Grams of CO2e since cost tracking began.")?;
     for t in model.economy.books.accounts.iter().map(|account| &account.totals) {
         for (sum, amount) in
             [("paid", t.paid), ("moving", t.moving), ("best", t.best), ("bound", t.bound()), ("forgone", t.forgone)]
@@ -104,7 +104,7 @@ fn books(page: &Page, model: &Model) -> Result<()> {
         }
         carbon.add(t.carbon as f64 / 1e3);
     }
-    let rulings = page.gauges("rulings", "Splits by what the last weighing said of them.", &["outcome"])?;
+    let rulings = page.gauges("rulings", "Splits by the outcome of their latest cost evaluation.", &["outcome"])?;
     model.economy.weighed.rulings.iter().for_each(|ruling| rulings.with_label_values(&[outcome(ruling)]).inc());
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! A server's side of money and carbon: feeds and notices into its controller, books and history onto its disk, and what readers
-//! are told of all that (`docs/cost.md`).
+//! The server's cost and carbon I/O. Passes feed readings and eviction notices to the controller, persists cost state
+//! and history, and renders the cost API (`docs/how-to/cost.md`).
 //!
-//! Refuses to decide, and to let the loop wait for a provider or a disk. Every server has its own, whether it drives or not.
+//! Every server runs its own, leader or not. The main loop never waits for a provider or a disk.
 
 mod books;
 mod export;
@@ -30,19 +30,20 @@ use tidegate_store::record::KeptBooks;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinError;
 
-/// The controller's picture is looked at so often; no tick is shorter.
+/// Interval between polls of the controller's snapshot. No tick is shorter.
 const LOOK: Duration = Duration::from_millis(100);
-/// Books are written after so many weighings: what a crash loses of them.
+/// Cost state is saved after this many evaluations, which bounds what a crash loses.
 const KEEP_EVERY: u64 = 5;
 
-/// The server's flags.
+/// Cost-related server flags.
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "market")]
 pub(crate) struct Flags {
-    /// File of the kind Signals: the feeds of prices, carbon, demand and evictions that this server polls.
+    /// File of kind Signals, listing the price, carbon, demand and eviction feeds that this server polls.
     #[arg(long, value_name = "FILE")]
     pub signals: Option<PathBuf>,
-    /// Where this server alone keeps the books of weighing and its history; beside the store's directory if nothing is said.
+    /// Directory for this server's cost state and history; do not share it between servers. Defaults to a location next
+    /// to the store directory.
     #[arg(long, value_name = "DIR")]
     pub cost_dir: Option<PathBuf>,
 }
@@ -55,27 +56,27 @@ struct Opened {
     history: HistorySettings,
 }
 
-/// Shared by the server's tasks. Until it is [opened](Self::open) it has no feeds and keeps nothing.
+/// Shared by the server's tasks. It has no feeds and persists nothing until it is [opened](Self::open).
 #[derive(Debug)]
 pub(crate) struct Market {
     inputs: mpsc::Sender<Input>,
     now: fn() -> Now,
     opened: OnceLock<Opened>,
-    /// Opened when there is something to keep: a fleet without prices leaves no folder behind.
+    /// Opened on first use, so that a fleet without prices creates no directory.
     history: OnceLock<History>,
-    /// The newest reading of each subject and figure, notices apart.
+    /// The latest reading of each subject and figure, excluding notices.
     newest: Mutex<BTreeMap<(String, &'static str), Reading>>,
     meter: Mutex<Meter>,
-    /// Why the last write failed.
+    /// Error from the last write, if it failed.
     unkept: Mutex<Option<String>>,
-    /// Held by the one answer that is being computed.
+    /// Limits expensive queries to one at a time.
     computing: Arc<Semaphore>,
-    /// And by the one export that is being made.
+    /// Limits exports to one at a time.
     exporting: Semaphore,
 }
 
 impl Market {
-    /// `inputs` leads to the controller.
+    /// `inputs` is the controller's input queue.
     #[must_use]
     pub(crate) fn new(inputs: mpsc::Sender<Input>, now: fn() -> Now) -> Self {
         let (opened, history, newest, meter, unkept) = Default::default();
@@ -83,28 +84,29 @@ impl Market {
         Self { inputs, now, opened, history, newest, meter, unkept, computing, exporting }
     }
 
-    /// Computes an answer that may take seconds, one at a time: however many ask, they take one core from the loop.
+    /// Runs a query that may take seconds. Queries run one at a time, so they use at most one core.
     ///
     /// # Errors
-    /// When `work` has panicked.
+    /// Fails if `work` panics.
     pub(crate) async fn in_turn<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
         let turn = Arc::clone(&self.computing).acquire_owned().await;
         tokio::task::spawn_blocking(move || {
-            // It goes with the work, which does not end when its asker hangs up.
+            // The work holds the permit, because it continues after the client disconnects.
             let _turn = turn;
             work()
         })
         .await
     }
 
-    /// Starts the feeds; once. `store` is the store's directory, if it has one. Gives the books of before, which the controller
-    /// must get together with its store, and what [`Self::run`] takes.
+    /// Starts the feeds. Call once. `store` is the store's directory, if any. Returns the saved cost state, which the
+    /// controller must receive together with the store's contents, and the receiver for [`Self::run`].
     ///
     /// # Errors
-    /// The file of feeds has faults, or their history has no place. Damaged books are none: they are logged and set aside.
+    /// Fails if the feeds file is invalid or there is no directory for the history. Damaged cost state is logged and
+    /// set aside instead.
     pub(crate) fn open(
         &self,
         flags: &Flags,
@@ -114,21 +116,21 @@ impl Market {
         let settings = flags.signals.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
         let beside = |store: &Path| Some(store.with_file_name(format!("{}-cost", store.file_name()?.display())));
         let dir = flags.cost_dir.clone().or_else(|| store.and_then(beside));
-        ensure!(dir.is_some() || flags.signals.is_none(), "--signals needs --cost-dir DIR here, for books and history");
+        ensure!(dir.is_some() || flags.signals.is_none(), "--signals requires --cost-dir DIR with this store, for cost state and history");
         let (feeds, batches) = Feeds::start(&settings.feeds).map_err(|trouble| anyhow!("feeds: {trouble}"))?;
         let kept = dir.as_deref().and_then(books::read);
         *lock(&self.meter) = kept.as_ref().map(Meter::after).unwrap_or_default();
         self.opened.get_or_init(|| Opened { server: server.to_owned(), dir, feeds, history: settings.history });
-        // Failover must not wait for a disk of cost records. It is tried again with each record.
+        // A disk problem with cost records must not block failover. Opening is retried for each record.
         if flags.signals.is_some()
             && let Err(error) = self.history()
         {
-            tracing::warn!("no history is kept for now: {error:#}");
+            tracing::warn!("cost history is unavailable for now: {error:#}");
         }
         Ok((kept.map(Input::Books), batches))
     }
 
-    /// Hands readings on and keeps books and costs, for ever.
+    /// Forwards readings and persists cost state and cost records. Never returns.
     pub(crate) async fn run(
         self: Arc<Self>,
         mut batches: mpsc::Receiver<Batch>,
@@ -151,7 +153,7 @@ impl Market {
             loop {
                 tokio::time::sleep(LOOK).await;
                 let Some(model) = model() else { continue };
-                // A new pool would else wait for its feed's next poll, which may be an hour away.
+                // Resend readings, or a new pool would wait up to an hour for its feed's next poll.
                 if revision.replace(model.fleet.revision).is_some_and(|was| was != model.fleet.revision) {
                     let again = lock(&self.newest).values().cloned().collect();
                     self.tell(again).await;
@@ -166,7 +168,7 @@ impl Market {
         tokio::join!(hear, look);
     }
 
-    /// Writes the books and the hour that is begun, when the server ends.
+    /// Saves the cost state and the current partial hour at shutdown.
     pub(crate) async fn close(self: &Arc<Self>, model: Option<Arc<Model>>) {
         if let Some(model) = model.filter(|model| model.economy.weighings > 0) {
             self.keep(model, true, true).await;
@@ -174,7 +176,7 @@ impl Market {
         self.flush().await;
     }
 
-    /// What fails here is logged by the history, and shown in its status.
+    /// The history logs failures and shows them in its status.
     async fn flush(&self) {
         if let Some(history) = self.history.get() {
             let _ = tokio::time::timeout(Duration::from_secs(2), history.flush()).await;
@@ -189,7 +191,7 @@ impl Market {
     }
 
     async fn tell(&self, readings: Vec<Reading>) {
-        // They are here, also if the clock was set back since they came.
+        // Clamp the arrival time in case the clock moved backwards since they arrived.
         let now = (self.now)().wall;
         let here = |r: Reading| Reading { available_at: r.available_at.min(now), ..r }.arrive(now).ok();
         let _ = self.inputs.send(Input::Readings(readings.into_iter().filter_map(here).collect())).await;
@@ -200,7 +202,7 @@ impl Market {
         let work = move || {
             let now = (this.now)();
             let sheets = model.sheets(None, now);
-            // Held to the end, so that two never write at once.
+            // Held until the end to serialize writes.
             let mut meter = lock(&this.meter);
             let mut ended = meter.book(&model.fleet, model.economy.weighings, &sheets, now.wall);
             if last {
@@ -213,7 +215,7 @@ impl Market {
                     this.dir().and_then(|dir| books::write(dir, &kept)).and(recorded).err().map(|e| format!("{e:#}"));
                 let before = std::mem::replace(&mut *lock(&this.unkept), fault.clone());
                 if let (None, Some(fault)) = (before, fault) {
-                    tracing::warn!("{fault}; weighing goes on");
+                    tracing::warn!("{fault}; cost evaluation continues");
                 }
             }
         };
@@ -224,7 +226,7 @@ impl Market {
 
     fn dir(&self) -> Result<&Path> {
         let dir = self.opened.get().and_then(|opened| opened.dir.as_deref());
-        dir.context("a restart loses the books, and there is no history: start the server with --cost-dir DIR")
+        dir.context("cost state is lost on restart and no history is recorded: start the server with --cost-dir DIR")
     }
 
     fn history(&self) -> Result<&History> {
@@ -237,13 +239,13 @@ impl Market {
     }
 }
 
-/// Of whom it is and what; none: a notice, which is no standing figure.
+/// The subject and figure of a fact; `None` for an eviction notice.
 fn figure(fact: &Fact) -> Option<(String, &'static str)> {
     match fact {
-        Fact::Region(region, Signal::OnDemand(_)) => Some((region.to_string(), "the price on demand")),
+        Fact::Region(region, Signal::OnDemand(_)) => Some((region.to_string(), "the on-demand price")),
         Fact::Region(region, Signal::Spot(_)) => Some((region.to_string(), "the spot price")),
         Fact::Region(region, Signal::Available(_)) => Some((region.to_string(), "the availability")),
-        Fact::Region(region, Signal::Carbon(..)) => Some((region.to_string(), "the carbon")),
+        Fact::Region(region, Signal::Carbon(..)) => Some((region.to_string(), "the carbon intensity")),
         Fact::Demand { class, group, .. } => Some((format!("{class} at {group}"), "the demand")),
         Fact::Eviction { .. } => None,
     }

@@ -1,4 +1,4 @@
-//! Notices of eviction: who may give one, and that each stands in the journal once, however often it is repeated.
+//! Eviction notices: authorization, and journaling each notice once however often it is repeated.
 
 use crate::cost::Market;
 use tidegate_api::tokens::Role;
@@ -6,10 +6,11 @@ use tidegate_api::{ApiError, Code, Done, NoticeRequest, VERSION};
 use tidegate_controller::{Input, Model};
 use tidegate_domain::{Fact, Millis, Reading};
 
-/// A machine's own notice lasts so long at least: each beginning and end is a decision, and an entry of the journal.
+/// Minimum duration of a notice that an instance posts for itself, because each start and end causes a decision and a
+/// journal entry.
 const OWN_LEAST: Millis = Millis(60_000);
 
-/// The role that this caller needs. A machine may take out itself alone, which it could also do by stopping.
+/// The role required for this request. An instance may only evict itself, which it could also do by stopping.
 #[must_use]
 pub(crate) fn role_for(wish: &NoticeRequest, subject: &str, has: Role) -> Role {
     if has == Role::Machine && wish.endpoint == subject && wish.for_ms > 0 { Role::Machine } else { Role::Operator }
@@ -20,17 +21,17 @@ fn meant<'a>(model: &'a Model, name: &str) -> Vec<&'a str> {
     all.map(|e| e.name.as_str()).collect()
 }
 
-/// A notice under another name that takes out one of the same endpoints: its host's, or one of the host's endpoints'.
+/// Finds a notice under another name (host or endpoint) that covers one of the same endpoints.
 fn also<'a>(model: &'a Model, name: &str) -> Option<&'a String> {
     let own = meant(model, name);
     model.economy.notices.keys().find(|other| *other != name && meant(model, other).iter().any(|e| own.contains(e)))
 }
 
 impl Market {
-    /// Takes a notice from `by`, who has the role of [`role_for`].
+    /// Applies a notice from `by`, who must have the role returned by [`role_for`].
     ///
     /// # Errors
-    /// The fleet has no such endpoint or host, or it is for more than an hour. Nothing has changed then.
+    /// Fails without changes if the endpoint or host is unknown, or the duration exceeds an hour.
     pub(crate) async fn notice(&self, model: &Model, by: &str, wish: &NoticeRequest) -> Result<Done, Box<ApiError>> {
         let (endpoint, lasting, names) =
             (wish.endpoint.clone(), Millis(wish.for_ms), meant(model, &wish.endpoint).join(", "));
@@ -39,18 +40,18 @@ impl Market {
             return Err(ApiError::new(Code::NotFound, why, "`tidegate verdicts --all` lists the endpoints").into());
         }
         if lasting > Millis::HOUR {
-            let lift = "for longer, take the endpoint out of the configuration";
-            return Err(ApiError::new(Code::BadRequest, "a notice lasts an hour at most", lift).into());
+            let lift = "for a longer absence, remove the endpoint from the configuration";
+            return Err(ApiError::new(Code::BadRequest, "a notice can last at most one hour", lift).into());
         }
         let (stood, stands) = (model.economy.notices.contains_key(&endpoint), lasting.0 > 0);
         let lasting = if stands && !stood && by == endpoint { lasting.max(OWN_LEAST) } else { lasting };
         let changed = stood != stands && !wish.dry_run;
         let said = match (wish.dry_run, stands) {
-            (true, _) => format!("a notice for {names} would be taken"),
-            (false, true) => format!("nothing goes to {names} for {lasting} at least"),
+            (true, _) => format!("a notice for {names} would be accepted"),
+            (false, true) => format!("no traffic goes to {names} for at least {lasting}"),
             (false, false) => match also(model, &endpoint) {
-                Some(other) => format!("a notice for {other} still stands: withdraw it by that name"),
-                None => format!("no notice stands for {endpoint}"),
+                Some(other) => format!("a notice for {other} is still active: withdraw it by that name"),
+                None => format!("no active notice for {endpoint}"),
             },
         };
         if changed {
@@ -70,7 +71,7 @@ impl Market {
         Ok(Done { api_version: VERSION.to_owned(), changed, sentences: vec![said] })
     }
 
-    /// Puts the notice of a feed on record, if it is new.
+    /// Journals a notice from a feed if it is new.
     pub(crate) async fn heard(&self, model: &Model, feed: &str, reading: &Reading) {
         if let Fact::Eviction { endpoint } = &reading.fact
             && !model.economy.notices.contains_key(endpoint)

@@ -1,18 +1,18 @@
-//! Sheets, rulings and books in the API's shapes.
+//! Converts cost breakdowns, cost decisions and cost state to API types.
 
 use tidegate_api::{self as api, ApiError, Code, words};
 use tidegate_controller::{Model, Now};
 use tidegate_domain::{Account, Economics, Fleet, GroupIx, PicoDollars, Ruling, Sheet, SheetLine, Stay, Term, Terms};
 
-/// Rounded to the nearest.
+/// Converts to millionths of a dollar, rounding to nearest.
 pub(crate) fn micros(amount: PicoDollars) -> i64 {
     amount.0.saturating_add(500_000).div_euclid(1_000_000).clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
 fn accounting(fleet: &Fleet) -> Result<api::Accounting, Box<ApiError>> {
-    let lift = "declare Economics, pools and workloads: docs/cost.md";
+    let lift = "declare Economics, pools and workloads; see docs/how-to/cost.md";
     let Economics { carbon_method, carbon_price, hour, .. } =
-        fleet.economics.as_ref().ok_or_else(|| ApiError::new(Code::NotFound, "this fleet weighs nothing", lift))?;
+        fleet.economics.as_ref().ok_or_else(|| ApiError::new(Code::NotFound, "cost evaluation is not configured for this fleet", lift))?;
     Ok(api::Accounting {
         carbon_method: carbon_method.word().to_owned(),
         carbon_price_micros: micros(*carbon_price),
@@ -24,15 +24,15 @@ fn group(fleet: &Fleet, group: Option<GroupIx>) -> Option<String> {
     group.map(|group| fleet.groups[group.at()].name.to_string())
 }
 
-/// Every term of a service in every region. Lays out the whole fleet: not for a thread that serves sockets.
+/// Breaks down a service's cost in every region. Lays out the whole fleet, so do not call it on an I/O thread.
 ///
 /// # Errors
-/// The fleet weighs nothing, or has no such service.
+/// Fails if cost evaluation is not configured or the service is unknown.
 pub(crate) fn explain(model: &Model, service: &str, now: Now) -> Result<api::CostExplanation, Box<ApiError>> {
     let (fleet, accounting) = (&model.fleet, accounting(&model.fleet)?);
     let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == service) else {
         let why = format!("the fleet has no service `{service}`");
-        return Err(ApiError::new(Code::NotFound, why, "`tidegate cost report` lists those that are weighed").into());
+        return Err(ApiError::new(Code::NotFound, why, "`tidegate cost report` lists the services evaluated for cost").into());
     };
     let sheets = model.sheets(Some(at.into()), now).iter().map(|s| sheet(fleet, s)).collect();
     let unweighed =
@@ -104,10 +104,10 @@ pub(crate) fn ruling(fleet: &Fleet, ruling: &Ruling) -> api::RulingLine {
     }
 }
 
-/// What was paid since the books were opened, beside the best in hindsight and the bound.
+/// Reports the cost since tracking began, with the best cost in hindsight and the guaranteed bound.
 ///
 /// # Errors
-/// The fleet weighs nothing.
+/// Fails if cost evaluation is not configured.
 pub(crate) fn report(model: &Model) -> Result<api::CostReport, Box<ApiError>> {
     let fleet = &model.fleet;
     let line = |Account { class, group: of, totals, .. }: &Account| api::AccountLine {

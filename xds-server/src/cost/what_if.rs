@@ -1,11 +1,11 @@
-//! A what-if from its query to its answer. The controller's picture does the foreseeing.
+//! Parses a what-if query and renders the controller's forecast.
 
 use crate::cost::told::{is_refusal, micros, ruling};
 use tidegate_api::{CostOutlook, LaterMove, WhatIf, repriced, words};
 use tidegate_controller::{Denial, DenialKind, Foreseen, Model, Now, Repriced};
 use tidegate_domain::{Fleet, Ruling};
 
-/// The query of `GET /v1/plan`: two lists by commas.
+/// The query of `GET /v1/plan`: two comma-separated lists.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
 #[serde(default)]
 pub(crate) struct Suppose {
@@ -14,19 +14,19 @@ pub(crate) struct Suppose {
 }
 
 impl Suppose {
-    /// What would follow at once and, where the fleet weighs, within a day. May take seconds.
+    /// Computes the immediate result and, if cost evaluation is configured, the following day. May take seconds.
     ///
     /// # Errors
-    /// Nothing is supposed, a price cannot be read, or those of [`Model::foresee`].
+    /// Fails if the query is empty, a price is invalid, or [`Model::foresee`] fails.
     pub(crate) fn answer(&self, model: &Model, now: Now) -> Result<WhatIf, Denial> {
         let list = |text: &str| text.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect::<Vec<_>>();
         let (fleet, lost, asked) = (&model.fleet, list(&self.lose), list(&self.price));
         let bad = |why: String| {
-            let lift = "write `lose=aws`, `price=azure/westeurope=3x`, or both".to_owned();
+            let lift = "pass `lose=aws`, `price=azure/westeurope=3x`, or both".to_owned();
             Denial { kind: DenialKind::BadRequest, why, lift, details: Vec::new(), elsewhere: None }
         };
         if lost.is_empty() && asked.is_empty() {
-            return Err(bad("it is not said what is lost, nor which price changes".to_owned()));
+            return Err(bad("the query specifies neither a lost location nor a price change".to_owned()));
         }
         let prices = asked.iter().map(|text| repriced(text).map(|(place, per_cent)| Repriced { place, per_cent }));
         let prices = prices.collect::<Result<Vec<_>, _>>().map_err(bad)?;

@@ -1,6 +1,8 @@
-//! A primary goes where money has moved its class, if that has one site: by a planned switchover, judged as a person's is.
+//! Switches a database's primary over after a cost move relocates its single-site class. The switchover is validated
+//! like an operator's.
 //!
-//! Refuses to follow anything else. After an outage the failover chooses, and a primary that a person has moved stays.
+//! Only cost moves are followed. After an outage, failover chooses the primary, and a primary moved by an operator
+//! stays where it is.
 
 use crate::databases::orders::Handle;
 use std::sync::Arc;
@@ -12,12 +14,12 @@ use tidegate_domain::{ClassIx, Millis, Mono, RegionName};
 use tidegate_failover::Picture;
 use tokio::sync::mpsc;
 
-/// Between two looks, and so between two tries.
+/// Interval between checks, and therefore between attempts.
 const EVERY: Duration = Duration::from_secs(1);
-/// A switchover is tried for so long after the move. Later it would come unexpected: a person decides.
+/// How long after the move a switchover is attempted. A later one would be unexpected, so it is left to an operator.
 const PATIENCE: Millis = Millis(60_000);
 
-/// The region in which all of the database's class stands, if it is to have one site, and when money moved it there.
+/// For a single-site class, returns the region that serves all of it and the time a cost move put it there.
 fn site<'a>(database: &Database, model: &'a Model) -> Option<(&'a RegionName, Option<Mono>)> {
     let fleet = &model.fleet;
     let mut whole = fleet.economics.as_ref()?.workloads.iter().filter(|w| w.one_site).map(|w| w.class);
@@ -30,15 +32,15 @@ fn site<'a>(database: &Database, model: &'a Model) -> Option<(&'a RegionName, Op
     weights.all(|w| w.region == region).then(|| (&fleet.regions[region.at()].name, for_money))
 }
 
-/// Says so where the primary and its class stand apart.
+/// Returns an alarm if the primary and its class are in different regions.
 pub(crate) fn apart(database: &Database, picture: &Picture, model: &Model) -> Option<String> {
     let ((site, _), name) = (site(database, model)?, &database.name);
     let primary = database.member(picture.record.as_ref()?.primary?)?.region.as_ref()?;
-    let lift = "`tidegate switchover DB --to PLACE --reason WHY` joins them";
+    let lift = "run `tidegate switchover DB --to PLACE --reason WHY` to colocate them";
     (primary != site).then(|| format!("database {name}: its primary is in {primary}, and its class in {site}; {lift}"))
 }
 
-/// Runs for as long as this server drives.
+/// Runs while this server is the leader.
 pub(crate) async fn follow(handle: Handle, inputs: mpsc::Sender<Input>, newest: impl Fn() -> Option<Arc<Model>>) {
     let (mut seen, mut refusal) = (None, String::new());
     let tell = |finding: &str, evidence: String| {
@@ -56,7 +58,7 @@ pub(crate) async fn follow(handle: Handle, inputs: mpsc::Sender<Input>, newest: 
         if seen.is_none_or(|(at, _)| at != moved) {
             (seen, refusal) = (Some((moved, stamp())), String::new());
         }
-        // A new epoch since the move is this switchover, or somebody else's word.
+        // A new epoch since the move means that this switchover, or another change of primary, has already happened.
         let due = || seen == Some((moved, stamp())) && newest().is_some_and(|now| now.may_move_for_money());
         if !due() || model.cycled.since(moved) > PATIENCE {
             continue;
@@ -64,11 +66,11 @@ pub(crate) async fn follow(handle: Handle, inputs: mpsc::Sender<Input>, newest: 
         let reason = format!("an economic move took its class to {site}");
         let order = DatabaseOrder::Switchover { to: site.to_string() };
         let request = DatabaseRequest { order, reason: reason.clone(), dry_run: false };
-        // Asked again at the last moment: the checkpoint before it may take long.
+        // Check again at the last moment, because the preceding checkpoint can be slow.
         let still = async {
             if !due() {
-                let why = "the primary was moved, or automation was held, meanwhile";
-                return Err(ApiError::new(Code::BadRequest, why, "a person decides").into());
+                let why = "the primary was moved or automation was paused in the meantime";
+                return Err(ApiError::new(Code::BadRequest, why, "switch over manually if needed").into());
             }
             Ok(tell("following", reason.clone()).await.is_ok())
         };

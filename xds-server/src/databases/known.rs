@@ -1,4 +1,4 @@
-//! What the fleet knows of a database's members: where each may become primary, and how its place is.
+//! Derives from the fleet whether each database member may become primary, and the health of its region.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_config::Database;
@@ -8,19 +8,19 @@ use tidegate_domain::{
 };
 use tidegate_failover::core::driver::{Known, Seen};
 
-/// No country's code: where a member stands whose region the fleet does not have.
+/// Placeholder country code for a member whose region is not in the fleet.
 const NOWHERE: &str = "ZZ";
 
-/// A name that the fleet does not have makes members refused: that is said before a failover needs them.
+/// Logs unknown classes and regions, which make members ineligible, before a failover needs those members.
 pub(crate) fn warn_of_strangers(database: &Database, fleet: &Fleet) {
     let name = &database.name;
     if class(database, fleet).is_none() {
         let class = database.class.as_deref().unwrap_or_default();
-        tracing::error!("database {name}: the fleet has no class `{class}`, so that no member may become primary");
+        tracing::error!("database {name}: the fleet has no class `{class}`, so no member can become primary");
     }
     for member in database.members.iter().filter(|m| m.region.as_ref().and_then(|r| fleet.region(r)).is_none()) {
         tracing::error!(
-            "database {name}: the fleet has no region for {}, so that it cannot become primary",
+            "database {name}: the region of {} is not in the fleet, so it cannot become primary",
             member.name
         );
     }
@@ -31,7 +31,7 @@ fn class(database: &Database, fleet: &Fleet) -> Option<ClassIx> {
     (0..fleet.classes.len()).map(ClassIx::from).find(|class| fleet.class_name(*class) == wanted)
 }
 
-/// What the newest picture says of a database.
+/// Derives a database's planning inputs from the latest snapshot.
 pub(crate) fn known_now(database: &Database, model: &Model) -> Known {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let paused = !model.intents.automation.safety.is_on(Wall(i64::try_from(now).unwrap_or(i64::MAX)));
@@ -53,7 +53,7 @@ fn is_idle_and_reporting(model: &Model, region: RegionIx) -> bool {
         && clusters.any(|(cluster, observed)| cluster.region == region && observed.is_current())
 }
 
-/// What the fleet knows of a database's members.
+/// Derives each member's eligibility, health and capacity from the fleet.
 pub(crate) fn known(database: &Database, fleet: &Fleet, mask: &Mask, verdicts: &[Verdict]) -> Known {
     let class = class(database, fleet);
     let members = database.members.iter().filter_map(|member| {
@@ -66,7 +66,7 @@ pub(crate) fn known(database: &Database, fleet: &Fleet, mask: &Mask, verdicts: &
             place: country.or_else(|| Jurisdiction::new(NOWHERE).ok())?,
             permitted: class.zip(region).zip(country).is_some_and(|((class, region), at)| may(class, region, at)),
             health: region.map_or(Health::Unknown, |region| place(fleet, verdicts, region)),
-            // Where no load is known each member suffices.
+            // Without a configured load, every member has enough capacity.
             capacity: database.load.map_or(Some(MilliRps(0)), |_| member.capacity),
         })
     });
@@ -74,7 +74,7 @@ pub(crate) fn known(database: &Database, fleet: &Fleet, mask: &Mask, verdicts: &
     Known { members: members.collect(), load, ..Known::default() }
 }
 
-/// The verdict on a region, which falls with its provider.
+/// The verdict on a region, or `Down` if its provider is down.
 fn place(fleet: &Fleet, verdicts: &[Verdict], region: RegionIx) -> Health {
     let on = |of| verdicts.iter().find(|verdict| verdict.accused == of).map(|verdict| verdict.health);
     let provider = on(Accused::Provider(fleet.provider_of(region)));

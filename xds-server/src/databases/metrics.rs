@@ -1,4 +1,4 @@
-//! Databases for Prometheus. A server that follows another shows the two counts alone, as zero.
+//! Prometheus metrics for databases. A follower exports only the two counts, as zero.
 
 use crate::databases::{risks, told};
 use prometheus::{GaugeVec, Opts, Registry, TextEncoder};
@@ -13,12 +13,12 @@ pub(crate) fn page(all: &[(Arc<Database>, Picture)]) -> prometheus::Result<Strin
         registry.register(Box::new(made.clone())).map(|()| made)
     };
     let count = |name, help| gauge(name, help, &[]).map(|made| made.with_label_values::<&str>(&[]));
-    let down = count("down", "Databases that take no writes.")?;
-    let at_risk = count("at_risk", "Databases that the next fault would take down.")?;
-    let epoch = gauge("epoch", "The epoch in force.", &["database"])?;
-    let phase = gauge("phase", "1 for how far a failover is.", &["database", "phase"])?;
-    let role = gauge("role", "1 for what a member ran when it answered last.", &["database", "member", "role"])?;
-    let lag = gauge("lag_seconds", "Age of the newest write that a standby surely holds.", &["database", "member"])?;
+    let down = count("down", "Databases that are not accepting writes.")?;
+    let at_risk = count("at_risk", "Databases that one more failure would take down.")?;
+    let epoch = gauge("epoch", "The database's current epoch.", &["database"])?;
+    let phase = gauge("phase", "1 for the database's current failover phase.", &["database", "phase"])?;
+    let role = gauge("role", "1 for the role that the member last reported.", &["database", "member", "role"])?;
+    let lag = gauge("lag_seconds", "Age of the latest write that the standby is known to have.", &["database", "member"])?;
     for (database, picture) in all {
         let line = told::line(database, picture);
         down.add(f64::from(risks::outage(database, picture).is_some()));

@@ -1,7 +1,8 @@
-//! The databases whose failover a server drives: their files, their drivers' start and end, and what readers are told.
+//! Managed databases: loads their files, starts and stops their failover coordinators, and reports their status.
 //!
-//! Whoever drives the fleet drives them too. That two do so for a moment does no harm: each step compares the record. Refuses to decide: who may
-//! become primary follows from the fleet, who does is the kernel's word.
+//! The fleet's leader also coordinates its databases. A brief overlap of two leaders is harmless, because every step is
+//! a compare-and-swap on the record. The fleet determines which members are eligible, and the planner chooses the
+//! primary.
 
 mod follow;
 mod known;
@@ -40,29 +41,29 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// So often it is looked whether this server still drives, and how places are.
+/// Interval between checks of leadership and of location health.
 const LOOK: Duration = Duration::from_millis(250);
-/// Steps that may wait for the journal.
+/// Capacity of the queue of failover steps waiting to be journaled.
 const MOVED: usize = 64;
 
-/// Orders that may wait for a driver; whoever brings another waits himself.
+/// Capacity of a coordinator's command queue. Senders wait when it is full.
 const ORDERS: usize = 8;
 
-/// The databases that this server drives now, for readers; none while it follows another.
+/// The databases that this server currently coordinates; empty on a follower.
 #[derive(Debug, Default)]
 pub(crate) struct Databases {
     driven: Mutex<Vec<Handle>>,
-    /// It was given any.
+    /// Whether any databases are configured.
     configured: AtomicBool,
-    /// Their TCP routes, which a server that follows serves too.
+    /// The databases' TCP routes, which followers serve too.
     pub routes: Arc<Routes>,
 }
 
 impl Databases {
-    /// How each is, with its newest failover as far as `events` tell it.
+    /// Returns each database's status, with its latest failover taken from `events`.
     ///
     /// # Errors
-    /// At a server that follows another: says which.
+    /// Fails on a follower, naming the leader.
     pub(crate) fn told(&self, model: &Model, events: &[api::EventLine]) -> Result<api::Databases, Box<ApiError>> {
         drives(model)?;
         let line = |(database, picture): &(Arc<Database>, Picture)| api::DatabaseLine {
@@ -74,16 +75,16 @@ impl Databases {
         Ok(api::Databases { api_version: api::VERSION.to_owned(), databases })
     }
 
-    /// Adds to a plan for the loss of places what that means for each database; as a gap where writes would end.
+    /// Adds each database's outcome to a what-if result, as a gap if writes would stop.
     ///
     /// # Errors
-    /// At a server with databases that follows another: says which.
+    /// Fails on a follower that has databases configured, naming the leader.
     pub(crate) fn what_if(&self, model: &Model, mut plan: api::WhatIf) -> Result<api::WhatIf, Box<ApiError>> {
         if !model.drives && self.configured.load(Ordering::Relaxed) {
             if model.driver.is_some() {
                 drives(model)?;
             }
-            plan.gaps.push("no server is known to drive: no database would get a new primary".to_owned());
+            plan.gaps.push("no leader is known: no database would get a new primary".to_owned());
         }
         for (database, picture) in self.pictures() {
             match what_if::what_if(&database, &picture, &plan.lost) {
@@ -94,26 +95,26 @@ impl Databases {
         Ok(plan)
     }
 
-    /// The one of this name, to give it an order.
+    /// Returns the handle used to send commands to a database.
     ///
     /// # Errors
-    /// At a server that follows another, and where there is no such database.
+    /// Fails on a follower, or if there is no such database.
     pub(crate) fn named(&self, model: &Model, name: &str) -> Result<Handle, Box<ApiError>> {
         drives(model)?;
         let all = self.driven.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter().find(|one| one.database.name.as_str() == name).cloned().ok_or_else(|| {
-            let why = format!("no database `{name}` is driven");
+            let why = format!("database `{name}` is not managed by Tidegate");
             Box::new(ApiError::new(Code::NotFound, why, "`tidegate replicas` lists them"))
         })
     }
 
-    /// Those that take no writes, a sentence for each.
+    /// One message per database that is not accepting writes.
     #[must_use]
     pub(crate) fn outages(&self) -> Vec<String> {
         self.pictures().iter().filter_map(|(database, picture)| risks::outage(database, picture)).collect()
     }
 
-    /// The outages, and what puts the others at risk.
+    /// Messages for all outages and risks.
     #[must_use]
     pub(crate) fn alarms(&self, model: &Model) -> Vec<String> {
         let mut all = self.outages();
@@ -127,7 +128,7 @@ impl Databases {
         all
     }
 
-    /// The part of a metrics page about them, in Prometheus's text form.
+    /// Renders the database metrics in Prometheus text format.
     #[must_use]
     pub(crate) fn page(&self) -> String {
         metrics::page(&self.pictures()).unwrap_or_else(|error| format!("# databases: {error}\n"))
@@ -147,53 +148,53 @@ impl Databases {
     }
 }
 
-/// Only the server that drives knows how databases are.
+/// Fails on a follower, because only the leader knows the state of databases.
 fn drives(model: &Model) -> Result<(), Box<ApiError>> {
     if model.drives {
         return Ok(());
     }
     let driver = model.driver.as_ref();
     let who = driver.map_or("nobody", |driver| driver.name.as_str());
-    let why = format!("this server follows; {who} drives, databases too");
-    let error = ApiError::new(Code::Follows, why, "ask the server that drives");
+    let why = format!("this server is a follower; the leader ({who}) manages databases");
+    let error = ApiError::new(Code::Follows, why, "send the request to the leader");
     Err(Box::new(error.with_elsewhere(driver.map(|driver| driver.api.clone())).retryable()))
 }
 
-/// What of the server its databases need.
+/// The server components that managed databases depend on.
 #[derive(Debug, Clone)]
 pub(crate) struct Ground {
-    /// Where their records are.
+    /// The store that holds the database records.
     pub store: Arc<dyn Store>,
-    /// What agents are shown.
+    /// The identity presented to agents.
     pub identity: Option<Arc<Identity>>,
-    /// Plain text to agents of other machines is meant.
+    /// Allows plaintext to agents on other hosts.
     pub insecure_plaintext: bool,
-    /// For the journal.
+    /// Controller inputs, used for journal entries.
     pub inputs: mpsc::Sender<Input>,
-    /// This server's proxies.
+    /// The xDS engine that serves this server's proxies.
     pub engine: Engine,
-    /// The other servers, and theirs.
+    /// The other servers and their proxies.
     pub peers: Arc<Peers>,
 }
 
-/// One database, and how its agents are reached.
+/// A database and the client for its agents.
 struct Driven {
     database: Arc<Database>,
     agents: Arc<Agents>,
 }
 
-/// What runs while this server drives.
+/// Tasks that run while this server is the leader.
 struct Driving {
     known: Vec<watch::Sender<Known>>,
-    /// They end with this.
+    /// Aborted on drop.
     _drivers: JoinSet<()>,
 }
 
-/// Drives the databases whose files are in `dir`, for as long as the newest `model` says that this server drives. Their routes are
-/// served all the time.
+/// Coordinates the databases in `dir` whenever the latest `model` shows this server as the leader. Their routes are
+/// served at all times.
 ///
 /// # Errors
-/// Everything that is wrong with the files; and a store that no agent reaches, or that does not answer.
+/// Fails if the files are invalid, or if the store is not shared with the agents or is unavailable.
 pub(crate) fn drive<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static>(
     dir: Option<&Path>,
     ground: Ground,
@@ -219,7 +220,7 @@ pub(crate) fn drive<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'stati
             let newest = model.clone();
             let Some(model) = model().filter(|model| model.drives && !all.is_empty()) else {
                 if driving.take().is_some() {
-                    tracing::warn!("another server drives: this one leaves its databases");
+                    tracing::warn!("no longer the leader: stopping database coordinators");
                     shown.set(Vec::new());
                 }
                 continue;
@@ -235,8 +236,8 @@ pub(crate) fn drive<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'stati
 
 fn load(dir: &Path, ground: &Ground) -> Result<Vec<Driven>> {
     let all = load_databases(dir).map_err(|faults| anyhow::anyhow!("--databases {}: {faults}", dir.display()))?;
-    ensure!(!all.is_empty(), "--databases {}: no .yaml file is there", dir.display());
-    let alone = "--databases takes a store that the agents reach too: --store etcd://HOST:2379/PREFIX";
+    ensure!(!all.is_empty(), "--databases {}: no .yaml files found", dir.display());
+    let alone = "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX";
     ensure!(ground.store.is_shared(), "{alone}");
     let driven = |database: Database| {
         let member = |m: &tidegate_config::DatabaseMember| Member { id: m.id, agent: m.agent.clone() };
@@ -273,7 +274,7 @@ fn begin(
             limits: database.lag_max.map_or(Limits::DEFAULT, Limits::with_lag),
             clock: awake,
         };
-        tracing::info!(database = %database.name, "this server drives its failover");
+        tracing::info!(database = %database.name, "coordinating failover");
         drivers.spawn(drive.run());
         drivers.spawn(write_down(ground.inputs.clone(), Arc::clone(database), moved_in));
         tell.push(known_out);
@@ -286,7 +287,7 @@ fn begin(
     Driving { known: tell, _drivers: drivers }
 }
 
-/// Tells the journal of each step.
+/// Journals each failover step.
 async fn write_down(inputs: mpsc::Sender<Input>, database: Arc<Database>, mut moved: mpsc::Receiver<Moved>) {
     while let Some(Moved { record, sentence }) = moved.recv().await {
         let primary = record.primary.and_then(|id| database.member(id)).map_or("nobody", |m| m.name.as_str());
@@ -305,7 +306,7 @@ async fn write_down(inputs: mpsc::Sender<Input>, database: Arc<Database>, mut mo
     }
 }
 
-/// A phase as people read it.
+/// The display name of a phase.
 fn phase(phase: &Phase) -> &'static str {
     match phase {
         Phase::Steady => "steady",
@@ -317,7 +318,8 @@ fn phase(phase: &Phase) -> &'static str {
     }
 }
 
-/// `CLOCK_BOOTTIME`, which goes on while the machine sleeps, as leases do. Without a clock no wait ends.
+/// `CLOCK_BOOTTIME`, which like a lease keeps running during suspend. Returns zero on failure, so that no wait ever
+/// ends.
 fn awake() -> Mono {
     let read = clock_gettime(ClockId::CLOCK_BOOTTIME).ok();
     let nanos = read.and_then(|at| Some((u64::try_from(at.tv_sec()).ok()?, u64::try_from(at.tv_nsec()).ok()?)));

@@ -1,4 +1,4 @@
-//! A person's order to a database: judged, written to the audit, and only then carried out.
+//! Operator commands to a database. Each is validated and audited before it runs.
 
 use crate::databases::told::{self, name, with_names};
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use tidegate_failover::wire::Order;
 use tidegate_failover::{Agents, Picture, Request, Unmet};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Checkpoints that a primary may need until one is quick. Each has the time of an agent's answer.
+/// Maximum attempts to get a checkpoint that finishes within the agent request timeout.
 const CHECKPOINTS: usize = 10;
-/// For a driver to take an order up and answer it.
+/// Timeout for the coordinator to accept and answer a command.
 const ANSWER: Duration = Duration::from_secs(6);
 
 type Refused = Box<ApiError>;
 
-/// One database while this server drives it.
+/// Handle to a database that this server coordinates.
 #[derive(Debug, Clone)]
 pub(crate) struct Handle {
     pub(crate) database: Arc<Database>,
@@ -28,11 +28,11 @@ pub(crate) struct Handle {
 }
 
 impl Handle {
-    /// Begins what `request` asks for; the driver sees it through. `audit` is awaited before anything is changed, and not for a
-    /// dry run nor for what is refused at first sight.
+    /// Starts the requested command, which the coordinator then completes. `audit` is awaited before any change, and is
+    /// skipped for dry runs and for commands that fail validation.
     ///
     /// # Errors
-    /// Says what speaks against it and what would lift that. Nothing has changed, unless the store did not answer: the error says so.
+    /// Returns the blocker and its remedy. Nothing has changed unless the error says that the store was unavailable.
     pub(crate) async fn order<T>(
         &self,
         request: &api::DatabaseRequest,
@@ -50,7 +50,7 @@ impl Handle {
         Ok(answer(&self.database, wish, record.as_ref()))
     }
 
-    /// The record that `wish` leads to; none: it is so already.
+    /// Returns the record that results from `wish`, or `None` if it is already satisfied.
     async fn ask(&self, wish: Wish, dry_run: bool) -> Result<Option<Record>, Refused> {
         let (reply, answer) = oneshot::channel();
         let asked = async {
@@ -61,17 +61,17 @@ impl Handle {
             Some(Ok(record)) => return Ok(Some(record)),
             Some(Err(Unmet::Declined(why))) => return refusal(&self.database, &why).map_or(Ok(None), Err),
             Some(Err(Unmet::Store(error))) => error.to_string(),
-            None => "the database's driver gave no answer".to_owned(),
+            None => "the failover coordinator did not respond".to_owned(),
         };
         let lift = if dry_run {
-            "try again when `tidegate status` shows the store well"
+            "try again when `tidegate status` shows that the store is healthy"
         } else {
-            "it may have begun all the same: `tidegate replicas` shows it"
+            "the command may still have started; check with `tidegate replicas`"
         };
         Err(Box::new(ApiError::new(Code::StoreUnavailable, why, lift).retryable()))
     }
 
-    /// Writers wait for the checkpoint with which the old primary ends: all that can be is written while they are still served.
+    /// Checkpoints while writes are still served, to shorten the shutdown checkpoint that writers must wait for.
     async fn checkpoint(&self, primary: MemberId) -> Result<(), Refused> {
         let mut last = String::new();
         for _ in 0..CHECKPOINTS {
@@ -81,10 +81,10 @@ impl Handle {
             }
         }
         let why = format!(
-            "{} finishes no checkpoint in time ({last}): writes would be paused for long",
+            "{} did not finish a checkpoint in time ({last}): a switchover would pause writes for too long",
             name(&self.database, primary)
         );
-        Err(Box::new(ApiError::new(Code::PromotionRefused, why, "try again when it writes less").retryable()))
+        Err(Box::new(ApiError::new(Code::PromotionRefused, why, "try again when the write load is lower").retryable()))
     }
 }
 
@@ -109,7 +109,7 @@ fn region(member: &DatabaseMember) -> String {
     member.region.as_ref().map(ToString::to_string).unwrap_or_default()
 }
 
-/// The member of this name, or those in this region or provider.
+/// Resolves a member name, region or provider to members.
 fn at(database: &Database, place: &str) -> Result<Members, Refused> {
     if let Some(member) = database.named(place) {
         return Ok(Members::only(member.id));
@@ -121,36 +121,36 @@ fn at(database: &Database, place: &str) -> Result<Members, Refused> {
 
 fn nobody(database: &Database, place: &str) -> Refused {
     let known: Vec<String> = database.members.iter().map(|m| format!("{} in {}", m.name, region(m))).collect();
-    let why = format!("`{place}` names no member of {}", database.name);
-    Box::new(ApiError::new(Code::NotFound, why, format!("it has {}", known.join(", "))))
+    let why = format!("`{place}` matches no member of {}", database.name);
+    Box::new(ApiError::new(Code::NotFound, why, format!("its members are {}", known.join(", "))))
 }
 
-/// None where all is as it is wanted.
+/// Converts a rejection to an API error; `None` if the request is already satisfied.
 fn refusal(database: &Database, why: &Declined) -> Option<Refused> {
     let refused = |why: &str, lift: &str| ApiError::new(Code::PromotionRefused, with_names(database, &why), lift);
     Some(Box::new(match why {
         Declined::Already => return None,
         Declined::Serves => {
-            refused("its primary serves", "`tidegate switchover DB --to PLACE --reason WHY` moves it without loss")
+            refused("the primary is serving", "`tidegate switchover DB --to PLACE --reason WHY` moves it without loss")
         }
         Declined::EndUnknown => refused(
-            "no write waited for a standby, and the primary cannot hand its log over to the one that you name",
-            "leave out --to, so that the most advanced follows, and switch over afterwards",
+            "replication was asynchronous, and the primary cannot send its remaining log to the requested member",
+            "omit --to to promote the most up-to-date member, then switch over",
         ),
         Declined::Backlog(who, behind) => refused(
             &format!("{who} has not replayed the last {behind} of the log: writes would be paused until it has"),
-            "try again when it has caught up; a long query or `pg_wal_replay_pause()` there may hold it",
+            "try again when it has caught up; a long query or `pg_wal_replay_pause()` may be blocking replay",
         )
         .retryable(),
         Declined::NoPrimary => {
-            refused("no primary could hand over", "`tidegate promote DB --dry-run` says who could follow")
+            refused("there is no primary to switch over from", "`tidegate promote DB --dry-run` shows which member can be promoted")
         }
         Declined::UnderWay(stage) => {
-            refused(&format!("a failover is under way: {}", stage.word()), "`tidegate replicas -w` shows it go on")
+            refused(&format!("a failover is under way: {}", stage.word()), "watch it with `tidegate replicas -w`")
                 .retryable()
         }
         Declined::NotMissed(who) => {
-            refused(&format!("no restore of the store waits for {who}"), "`tidegate replicas` says who is waited for")
+            refused(&format!("recovery from a store restore is not waiting for {who}"), "`tidegate replicas` shows which members it is waiting for")
         }
         Declined::Obstacle(why) => {
             let forbidden = |against: &[Refusal]| against.iter().any(|r| matches!(r, Refusal::Forbidden(_)));
@@ -165,7 +165,7 @@ fn refusal(database: &Database, why: &Declined) -> Option<Refused> {
                 format!("{who}{} (runbook {})", line.why, line.runbook)
             };
             let details = told::obstacles(database, why).into_iter().map(detail).collect();
-            let lift = format!("it is lifted by this: {}", told::lifted_by(database, why).join("; "));
+            let lift = format!("to unblock: {}", told::lifted_by(database, why).join("; "));
             ApiError::new(code, "nothing was changed", lift).with_details(details)
         }
     }))
@@ -180,17 +180,17 @@ fn answer(database: &Database, wish: Wish, record: Option<&Record>) -> api::Data
     let (epoch, chosen) =
         (record.stamp.epoch, record.choice.as_ref().filter(|c| record.phase == Phase::Promoting(c.to)));
     let to = chosen.map(|choice| choice.to).or(record.heir).map(|id| name(database, id));
-    let old = record.primary.map_or_else(|| "whoever was primary".to_owned(), |id| name(database, id));
-    let new = to.as_deref().unwrap_or("the most advanced member");
+    let old = record.primary.map_or_else(|| "the previous primary".to_owned(), |id| name(database, id));
+    let new = to.as_deref().unwrap_or("the most up-to-date member");
     let steps = match (chosen, wish) {
         (Some(choice), _) => vec![told::promotion(database, choice).sentence()],
         (None, Wish::Switchover(_)) => vec![
             format!("epoch {epoch}: {old} closes its writers' sessions, sends the rest of its log, and stops"),
-            format!("{new} is promoted if it holds all of it; else {old} serves again"),
+            format!("{new} is promoted if it has the full log; otherwise {old} resumes serving"),
         ],
         (None, Wish::Promote { .. } | Wish::Vouch(_)) => vec![
             format!("epoch {epoch}: {old} is fenced"),
-            format!("once that is proven {new} is promoted, if its lag is within the limit"),
+            format!("once fencing is proven, {new} is promoted if its lag is within the limit"),
         ],
     };
     api::DatabaseAnswer { api_version, epoch: Some(epoch.0), to, steps }

@@ -1,4 +1,4 @@
-//! What people must hear of a database unasked: that it takes no writes, or that the next fault would end them.
+//! Database alarms: writes have stopped, or one more failure would stop them.
 
 use crate::databases::phase;
 use crate::databases::told::{name, with_names};
@@ -11,19 +11,19 @@ fn is_down(picture: &Picture, id: MemberId) -> bool {
     picture.members.get(&id).is_some_and(|(health, _)| *health == Health::Down)
 }
 
-/// The primary by the record, if no failover is under way.
+/// The recorded primary, unless a failover is in progress.
 fn primary(picture: &Picture) -> Option<MemberId> {
     let record = picture.record.as_ref()?;
     Standing::of(record, record.stamp.incarnation)?.primary
 }
 
-/// Whether writes are acknowledged, as far as the driver can tell.
+/// Whether writes are being acknowledged, as far as the coordinator knows.
 pub(crate) fn serves(picture: &Picture) -> bool {
     let stopped = |id: &MemberId| match picture.members.get(id) {
         Some((_, Some(answer))) => answer.runs == Runs::Nothing,
         Some((_, None)) | None => false,
     };
-    // A place may be down to the probers while its standby follows: only a lag shows that it does not.
+    // A standby may keep replicating while probers see its region as down, so only lag shows that it has stopped.
     let lags = |id: &MemberId| {
         let against = picture.outlook.iter().filter(|(of, _)| of == id).flat_map(|(_, against)| against);
         against.into_iter().any(|refusal| matches!(refusal, Refusal::Lagging { .. }))
@@ -34,51 +34,51 @@ pub(crate) fn serves(picture: &Picture) -> bool {
     enough && primary(picture).is_some_and(|id| !is_down(picture, id))
 }
 
-/// Why a database takes no writes, in a sentence.
+/// Explains why a database is not accepting writes.
 pub(crate) fn outage(database: &Database, picture: &Picture) -> Option<String> {
     let (record, name) = (picture.record.as_ref().filter(|_| !serves(picture))?, &database.name);
     let sentence = match (&record.phase, &picture.held, primary(picture)) {
-        (Phase::Blocked(why), ..) => format!("database {name} is BLOCKED, nobody takes writes: {why}"),
-        (_, Some(why), _) => format!("the primary of database {name} is down, and nobody could follow it: {why}"),
-        (other, None, None) => format!("database {name} is between two primaries: {}", phase(other)),
+        (Phase::Blocked(why), ..) => format!("database {name} is BLOCKED and not accepting writes: {why}"),
+        (_, Some(why), _) => format!("the primary of database {name} is down, and no standby can be promoted: {why}"),
+        (other, None, None) => format!("database {name} is changing primary: {}", phase(other)),
         (_, None, Some(id)) if is_down(picture, id) => {
-            let more = if picture.paused { ", and automation is paused: a person must promote" } else { "" };
+            let more = if picture.paused { ", and automation is paused: promote a standby manually" } else { "" };
             format!("the primary of database {name} is down{more}")
         }
         (_, None, Some(_)) => format!(
-            "writes to database {name} wait: fewer standbys follow than the {} that must hold each",
+            "writes to database {name} are waiting: fewer than the required {} synchronous standbys are replicating",
             record.sync.quorum
         ),
     };
     Some(with_names(database, &sentence))
 }
 
-/// What puts a database at risk, a sentence each.
+/// One message per current risk to a database.
 pub(crate) fn risks(database: &Database, picture: &Picture) -> Vec<String> {
     if let Some(why) = &picture.unread {
         return vec![format!(
-            "its record cannot be read ({why}): nobody can be promoted, and a primary serves only while every member that it counts answers"
+            "its record cannot be read ({why}): no member can be promoted, and the primary serves only while every counted member responds"
         )];
     }
     let Some(record) = picture.record.as_ref().filter(|_| serves(picture)) else { return Vec::new() };
     let mut all = Vec::new();
     if picture.outlook.iter().all(|(_, against)| !against.is_empty()) {
-        all.push("nobody could follow its primary".to_owned());
+        all.push("no standby could be promoted".to_owned());
     }
     if record.sync.quorum < database.quorum {
         all.push(
-            "synchronous replication is not in force: look at the primary's synchronous_commit, and for ALTER SYSTEM"
+            "synchronous replication is not in force: check the primary's synchronous_commit and any ALTER SYSTEM settings"
                 .to_owned(),
         );
     }
     for (id, against) in &picture.outlook {
         let who = name(database, *id);
         let forbidden = against.iter().filter(|refusal| matches!(refusal, Refusal::Forbidden(_)));
-        all.extend(forbidden.map(|why| format!("{who} {why}: take it from the members, and delete its copy")));
+        all.extend(forbidden.map(|why| format!("{who} {why}: remove it from the members and delete its copy")));
         if record.roster.leaving.both(record.roster.acknowledged).has(*id) {
-            all.push(format!("{who} is silent and still counted: writes would end if the store went away"));
+            all.push(format!("{who} is unresponsive but still counted: writes would stop if the store became unavailable"));
         } else if let Some(why) = against.first().filter(|_| record.sync.quorum > 0 && record.sync.of.has(*id)) {
-            all.push(format!("{who} may hold acknowledged writes alone and {why}: a failover may be BLOCKED"));
+            all.push(format!("{who} may hold the only other copy of acknowledged writes and {why}: a failover may be BLOCKED"));
         }
     }
     all

@@ -1,4 +1,4 @@
-//! What a server knows of databases, and what it says of them.
+//! Tests of database status and member eligibility.
 
 use crate::databases::known::known;
 use crate::databases::risks::{outage, risks};
@@ -66,14 +66,14 @@ fn a_blocked_database_tells_every_reason_and_what_lifts_it() -> Result<()> {
         ..Picture::default()
     };
     let alarm = outage(&database()?, &picture).context("an alarm")?;
-    assert!(alarm.starts_with("database payroll is BLOCKED, nobody takes writes: pg-0 is down;"), "{alarm}");
+    assert!(alarm.starts_with("database payroll is BLOCKED and not accepting writes: pg-0 is down;"), "{alarm}");
     let told = line(&database()?, &picture);
     assert_eq!((told.phase.as_str(), told.epoch, told.primary.as_deref()), ("blocked", 4, Some("pg-0")));
     let reasons: Vec<_> =
         told.obstacles.iter().map(|o| (o.member.as_deref(), o.why.as_str(), o.lift.as_str())).collect();
-    assert_eq!(reasons[0], (Some("pg-0"), "is down", "the probers see it serve"));
+    assert_eq!(reasons[0], (Some("pg-0"), "is down", "the probers report it healthy"));
     assert_eq!((reasons[1].0, reasons[2].0, reasons.len()), (Some("pg-1"), Some("pg-1"), 3));
-    assert_eq!(told.lifted_by, ["pg-0: the probers see it serve"]);
+    assert_eq!(told.lifted_by, ["pg-0: the probers report it healthy"]);
     let standby = &told.members[1];
     assert_eq!((standby.runs.as_str(), standby.lag_ms, standby.counted), ("standby", Some(1500), false));
     assert_eq!(standby.position.as_deref(), Some("0/9 on timeline 1"));
@@ -86,7 +86,7 @@ fn a_blocked_database_tells_every_reason_and_what_lifts_it() -> Result<()> {
     let picture = Picture { record, outlook: vec![(b, vec![unwell])], ..picture };
     assert_eq!(outage(&database()?, &picture), None);
     let risks = risks(&database()?, &picture).join("; ");
-    assert!(risks.starts_with("nobody could follow its primary; synchronous replication is not in force"), "{risks}");
+    assert!(risks.starts_with("no standby could be promoted; synchronous replication is not in force"), "{risks}");
     Ok(())
 }
 
@@ -118,7 +118,7 @@ fn the_fleet_says_where_a_primary_may_be_and_how_its_place_is() -> Result<()> {
     let (well, unknown) = (Health::Healthy, Health::Unknown);
     assert_eq!(of(&database, &mask, &verdicts), [(true, well), (false, well), (false, unknown)]);
     assert!(!of(&database, &Mask::default(), &verdicts)[0].0, "policy did not answer");
-    // A provider takes its regions along.
+    // A down provider makes its regions down.
     let region = fleet.region(&RegionName::new("aws/eu-central-1")?).context("a region")?;
     verdicts.push(verdict(Accused::Provider(fleet.provider_of(region)), Health::Down));
     assert_eq!(of(&database, &mask, &verdicts)[0], (true, Health::Down));

@@ -1,16 +1,15 @@
-//! One report of a failover: its steps, and what happened to the traffic of its places meanwhile, in the journal's order.
-//!
-//! Owns the choice of entries. Refuses to keep anything itself: the journal is the one history, whichever server wrote it.
+//! Selects the journal entries that describe a failover: its steps and the related traffic moves. Keeps no state,
+//! because the journal is the only history across servers.
 
 use std::collections::BTreeSet;
 use tidegate_api::EventLine;
 use tidegate_config::Database;
 use tidegate_domain::MoveKind;
 
-/// A verdict or a move of traffic belongs to a failover if it is at most so far from its beginning, in milliseconds.
+/// Maximum distance in milliseconds between the start of a failover and a related verdict or traffic move.
 const NEAR_MS: u64 = 30_000;
 
-/// The newest failover of `database` among `events`, oldest entry first; empty if none begins there.
+/// The latest failover of `database` in `events`, oldest entry first; empty if there is none.
 pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLine> {
     let steps = steps(database, events);
     let Some(first) = steps.first() else { return Vec::new() };
@@ -19,7 +18,7 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
     let holds_a_member = |place: &str| regions.iter().any(|r| r == place || r.split('/').next() == Some(place));
     let fell = |e: &&EventLine| e.kind == "verdict" && holds_a_member(&e.about) && e.text.contains(" to down (");
     let verdicts: Vec<&EventLine> = near().filter(fell).collect();
-    // Endpoints may fail, and traffic leave them, a cycle before their place is found down.
+    // Endpoints may fail and lose traffic one cycle before their location is declared down.
     let is_safety = |e: &&EventLine| e.kind == "decision" && e.text.starts_with(MoveKind::Safety.word());
     let moves = near().filter(is_safety).filter(|_| !verdicts.is_empty());
     let decisions: BTreeSet<u64> = moves.chain(verdicts.iter().copied()).filter_map(|e| e.decision).collect();
@@ -31,7 +30,8 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
     events.iter().filter(|event| chosen.contains(event)).cloned().collect()
 }
 
-/// From the order or the fence with which writes ended to the first STEADY after it. A candidate that did not come begins nothing new.
+/// The events from the command or fence that stopped writes to the next STEADY. Retrying with another candidate is part
+/// of the same failover.
 fn steps<'a>(database: &Database, events: &'a [EventLine]) -> Vec<&'a EventLine> {
     let about = format!("database {}", database.name);
     let is_order = |e: &EventLine| e.kind == "promotion" && e.about == database.name.as_str();

@@ -1,4 +1,4 @@
-//! Databases as the API says them. Only the server that drives knows how their members are.
+//! Converts database state to API types. Only the leader knows the state of the members.
 
 use crate::databases::{awake, phase, risks};
 use tidegate_api as api;
@@ -7,21 +7,21 @@ use tidegate_domain::{Choice, Loss, MemberId, Obstacle, Phase, Record, Refusal};
 use tidegate_failover::Picture;
 use tidegate_failover::core::{Runs, behind_by};
 
-/// What its file calls a member.
+/// The member's configured name.
 pub(crate) fn name(database: &Database, id: MemberId) -> String {
     database.member(id).map_or_else(|| id.to_string(), |member| member.name.to_string())
 }
 
-/// A sentence of the kernel, which knows members by number, with their names.
+/// Replaces member numbers in a planner message with member names.
 pub(crate) fn with_names(database: &Database, sentence: &impl ToString) -> String {
-    // from the highest down: `member 1` is a part of `member 12`
+    // Highest first, because `member 1` is a prefix of `member 12`.
     (0..64)
         .rev()
         .map(MemberId)
         .fold(sentence.to_string(), |text, id| text.replace(&id.to_string(), &name(database, id)))
 }
 
-/// What the journal keeps of a step besides its sentence.
+/// Extra detail for a step's journal entry.
 pub(crate) fn detail(database: &Database, record: &Record) -> String {
     match (&record.phase, &record.choice) {
         (Phase::Blocked(why), _) => format!(": {}", with_names(database, why)),
@@ -79,7 +79,7 @@ pub(crate) fn lifted_by(database: &Database, why: &Obstacle) -> Vec<String> {
     why.lifted_by().iter().map(|fact| with_names(database, fact)).collect()
 }
 
-/// Each reason by itself, with what would lift it.
+/// One line per blocker, each with its remedy.
 pub(crate) fn obstacles(database: &Database, why: &Obstacle) -> Vec<api::ObstacleLine> {
     let runbook = match why {
         Obstacle::NoCandidate(all) if !all.is_empty() => return refusals(database, all),
@@ -118,7 +118,7 @@ fn runbook(refusal: &Refusal) -> &'static str {
 fn replica(member: &DatabaseMember, picture: &Picture) -> api::ReplicaLine {
     let (health, answer) = picture.members.get(&member.id).copied().unwrap_or_default();
     let (record, heard_ms) = (picture.record.as_ref(), answer.map(|answer| awake().since(answer.heard).0));
-    // A lease of an epoch that is over is none: a dead primary must not be shown beside its successor.
+    // Ignore a lease from a past epoch, so that a dead primary is not shown next to its successor.
     let answer =
         answer.filter(|answer| !answer.leased || record.is_none_or(|record| answer.seen.follows(record.stamp)));
     let runs = answer.map(|answer| answer.runs);

@@ -1,6 +1,7 @@
-//! What the loss of places would mean for a database, by the kernel's outlook on its standbys and the quorum in force.
+//! Predicts how losing locations would affect a database, from the planner's outlook on its standbys and the current
+//! quorum.
 //!
-//! Refuses to name the one successor: that depends on positions which are read after the fence.
+//! It lists all possible successors, because the choice depends on log positions read after fencing.
 
 use crate::databases::risks::serves;
 use crate::databases::told::{name, with_names};
@@ -8,20 +9,20 @@ use tidegate_config::Database;
 use tidegate_domain::Members;
 use tidegate_failover::Picture;
 
-/// What would happen if the providers and regions in `places` were lost now.
+/// Describes what would happen if the providers and regions in `places` were lost now.
 ///
 /// # Errors
-/// The same, where writes would not go on without a person.
+/// Returns the description as an error if writes would stop until an operator intervenes.
 pub(crate) fn what_if(database: &Database, picture: &Picture, places: &[String]) -> Result<String, String> {
     let is_lost = |region: String| places.iter().any(|p| *p == region || region.split('/').next() == Some(p));
     let there = database.members.iter().filter(|m| m.region.as_ref().is_some_and(|r| is_lost(r.to_string())));
     let lost: Members = there.map(|member| member.id).collect();
     let serving = picture.record.as_ref().filter(|_| serves(picture));
     let Some((record, primary)) = serving.and_then(|record| Some((record, record.primary?))) else {
-        return Err("takes no writes even now".to_owned());
+        return Err("is already not accepting writes".to_owned());
     };
     let (who, quorum, left) = (name(database, primary), u32::from(record.sync.quorum), record.sync.of.but(lost).len());
-    let waits = format!("writes would wait: fewer standbys are left than the {quorum} that must hold each");
+    let waits = format!("writes would wait: fewer than the required {quorum} synchronous standbys remain");
     if !lost.has(primary) {
         let keeps = format!("keeps its primary {who}");
         return if left < quorum { Err(format!("{keeps}, but {waits}")) } else { Ok(keeps) };
@@ -31,13 +32,13 @@ pub(crate) fn what_if(database: &Database, picture: &Picture, places: &[String])
     let heirs: Vec<String> = standbys().filter(|(_, why)| why.is_empty()).map(|(id, _)| name(database, *id)).collect();
     if heirs.is_empty() {
         let why = standbys().flat_map(|(id, all)| all.iter().map(move |why| format!("; {id} {why}")));
-        return Err(format!("{loses}, and nobody could follow{}", with_names(database, &why.collect::<String>())));
+        return Err(format!("{loses}, and no standby could be promoted{}", with_names(database, &why.collect::<String>())));
     }
     if quorum > 0 && left < record.sync.enough() {
-        return Err(format!("{loses} and would be BLOCKED: an acknowledged write may be on lost members alone"));
+        return Err(format!("{loses} and would be BLOCKED: an acknowledged write may exist only on lost members"));
     }
     if picture.paused {
-        return Err(format!("{loses}, and automation is paused: a person must promote"));
+        return Err(format!("{loses}, and automation is paused: an operator must promote a standby"));
     }
     let follows = format!("{loses}; {} would be promoted", heirs.join(" or "));
     match quorum {
@@ -65,7 +66,7 @@ mod tests {
             ("aws", 2, &[], false, "would be promoted, but writes would wait"),
             ("aws gcp", 1, &[], false, "would be BLOCKED"),
             ("aws gcp", 0, &[], true, "; pg-1 would be promoted; the newest writes may be lost"),
-            ("aws gcp", 0, &small, false, "nobody could follow; pg-1 "),
+            ("aws gcp", 0, &small, false, "no standby could be promoted; pg-1 "),
         ] {
             let mut record = record(Phase::Steady);
             record.sync.quorum = quorum;

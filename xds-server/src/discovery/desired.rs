@@ -15,7 +15,7 @@ pub(super) fn desired_state(model: &Model, cluster: &Name) -> Option<DesiredStat
             (fleet.workload_priority(fleet.placement_of(pool)), workload(model, pool, replicas))
         })
         .collect();
-    // Several workloads may watch one Deployment in a forbidden cluster: the one that scales it speaks for all.
+    // Several workloads may watch one Deployment in a forbidden cluster. Keep the one that scales it.
     workloads.sort_by_cached_key(|(_, w)| (w.namespace.clone(), w.deployment.clone(), w.replicas.is_none()));
     workloads.dedup_by(|(_, a), (_, b)| (&a.namespace, &a.deployment) == (&b.namespace, &b.deployment));
     workloads.sort_by_key(|(priority, _)| *priority);

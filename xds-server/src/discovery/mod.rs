@@ -49,7 +49,7 @@ struct Pool {
     /// Without its addresses.
     report: WorkloadReport,
     addresses: AddressSet,
-    /// An agent has reported it to this process; otherwise it was read from the store.
+    /// True if an agent reported it to this process, false if it was read from the store.
     live: bool,
 }
 

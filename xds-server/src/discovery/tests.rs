@@ -1,4 +1,4 @@
-//! The index, fed with reports.
+//! Tests of the pod discovery index.
 
 use super::*;
 use std::net::SocketAddr;

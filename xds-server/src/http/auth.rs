@@ -1,4 +1,4 @@
-//! Tokens at the door, and certificates of operators whom the token file names.
+//! Authenticates API requests by token, or by an operator certificate listed in the token file.
 
 use crate::app::App;
 use crate::clock;
@@ -10,7 +10,7 @@ use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
 use tidegate_identity::{Part, Peer, expect};
 
-/// Whoever holds a valid token.
+/// An authenticated client.
 #[derive(Debug, Clone)]
 pub(super) struct Caller {
     pub(super) subject: String,
@@ -29,7 +29,7 @@ impl FromRequestParts<Arc<App>> for Caller {
         let holder = tokens.admit(token, operator, clock::wall()).map_err(|why| {
             let who = peer.filter(|_| token.is_none()).and_then(|peer| peer.who.as_ref()).map(ToString::to_string);
             let why = expect(who.as_deref(), Part::Operator, None).err().unwrap_or(why);
-            let lift = "name a token file with --token-file or TIDEGATE_TOKEN_FILE; `xds-server token` makes tokens";
+            let lift = "pass a token file with --token-file or TIDEGATE_TOKEN_FILE; `xds-server token` generates tokens";
             ApiError::new(Code::Unauthenticated, why, lift)
         })?;
         let (caller, path) = (Self { subject: holder.subject.clone(), role: holder.role }, parts.uri.path());
@@ -39,7 +39,7 @@ impl FromRequestParts<Arc<App>> for Caller {
 }
 
 impl Caller {
-    /// Lets the caller do `what` if that needs no more than its role.
+    /// Fails unless the caller has at least `role`. `what` names the action in the error.
     pub(super) fn needs(&self, role: Role, what: &str) -> Result<(), Box<ApiError>> {
         if self.role >= role {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The store as one file.
+//! Streams a backup of the store.
 
 use super::Refused;
 use super::auth::Caller;
@@ -13,14 +13,14 @@ use std::sync::Arc;
 use tidegate_api::tokens::Role;
 use tidegate_store::record::BackupHead;
 
-#[utoipa::path(get, path = "/v1/store/backup", responses((status = 200, content_type = "application/octet-stream", description = "All that the store holds, for `xds-server --restore`. It is whole only with its last frame.")))]
+#[utoipa::path(get, path = "/v1/store/backup", responses((status = 200, content_type = "application/octet-stream", description = "The full contents of the store, for `xds-server --restore`. Incomplete without its last frame.")))]
 pub(super) async fn backup(caller: Caller, State(app): State<Arc<App>>) -> Result<Response, Refused> {
     caller.needs(Role::Operator, "a backup of the store")?;
-    tracing::info!(by = caller.subject, "a backup of the store is asked for");
+    tracing::info!(by = caller.subject, "store backup requested");
     let at = clock::wall();
     let head = BackupHead { at, version: env!("CARGO_PKG_VERSION").to_owned() };
     let pieces = crate::backup::pieces(Arc::clone(&app.store), head);
-    // It is one only when its last piece was taken. Behind a failure nobody asks for more.
+    // Record the backup only after its last piece is read. After a failure, the stream is not polled again.
     let pieces = stream::unfold((pieces, app), move |(mut pieces, app)| async move {
         let piece = pieces.recv().await;
         if piece.is_none() {

@@ -1,4 +1,4 @@
-//! `GET /v1/checks`: what `tidegate check` prints.
+//! `GET /v1/checks`: the results shown by `tidegate check`.
 
 use super::auth::Caller;
 use super::{Answered, render};
@@ -32,10 +32,10 @@ pub(super) async fn checks(_: Caller, State(app): State<Arc<App>>) -> Answered<a
     Ok(Json(api::checks::checks(&status, &seen)))
 }
 
-/// How the configuration directory differs from what runs. Either may have changed since the start: they are compared when
-/// somebody asks.
+/// Compares the configuration directory with the active configuration. Runs on each request because either may have
+/// changed.
 async fn directory(app: &App, model: &Model) -> Option<String> {
     let (dir, runs) = (app.flags.config.clone()?, (model.fleet.revision, model.mask.bundle));
     let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), runs);
-    tokio::task::spawn_blocking(compare).await.unwrap_or_else(|error| Some(format!("it was not compared: {error}")))
+    tokio::task::spawn_blocking(compare).await.unwrap_or_else(|error| Some(format!("comparison failed: {error}")))
 }

@@ -1,4 +1,4 @@
-//! Money, carbon and notices of eviction. Every server answers for itself, whether it drives or not.
+//! Cost, carbon and eviction notice endpoints. Each server answers from its own state, whether or not it is the leader.
 
 use super::extract::{Asked, Named, Wish};
 use super::{Answered, Refused, auth::Caller, broken, writes::Act};
@@ -27,7 +27,8 @@ pub(super) async fn feeds(_: Caller, app: Shared) -> Answered<api::CostFeeds> {
     Ok(Json(app.market.feeds(&*app.model()?)))
 }
 
-/// `costs` or `readings` of a day at most, in milliseconds since 1970. Without `to`: until now, with the hour that is begun.
+/// Exports `costs` or `readings` for up to one day. Times are Unix milliseconds. Without `to`, the export runs until
+/// now and includes the current hour.
 #[utoipa::path(get, path = "/v1/cost/export/{what}", params(("what" = String, Path), ("from" = i64, Query), ("to" = Option<i64>, Query)), responses((status = 200, body = String, content_type = "text/csv")))]
 pub(super) async fn export(_: Caller, app: Shared, of: Named<String>, span: Asked<Span>) -> Result<Response, Refused> {
     Ok(([("content-type", "text/csv")], app.market.export(&of.0, span.0).await?).into_response())

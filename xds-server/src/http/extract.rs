@@ -1,4 +1,4 @@
-//! What a request says, taken out of it: its body, query and path, with faults in our own words and one shape.
+//! Extractors for a request's body, query and path that report failures as API errors.
 
 use super::Refused;
 use axum::Json;
@@ -24,7 +24,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Wish<T> {
     }
 }
 
-/// A query.
+/// A query string.
 pub(super) struct Asked<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
@@ -37,7 +37,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
     }
 }
 
-/// The variable parts of a path.
+/// Path parameters.
 pub(super) struct Named<T>(pub(super) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Named<T> {

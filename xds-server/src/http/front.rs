@@ -1,7 +1,7 @@
-//! The port of the operator API, open before there is a server behind it.
+//! Opens the operator API's port before the server has started.
 //!
-//! Owns what is said until then: a store that is away keeps a server from starting, and people ask just then. Refuses to name the store's
-//! members, for nobody has shown a token yet: the log does.
+//! An unavailable store blocks startup, which is when operators need an answer. Until then every request gets a
+//! not-ready error. These requests are unauthenticated, so only the log names the store's members.
 
 use super::{Refused, router};
 use crate::app::App;
@@ -16,12 +16,12 @@ use tidegate_identity::{Identity, Listener, Peer, Spoken};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-/// The port, and the API as soon as there is one.
+/// The API listener. Routes to the full API once it is ready.
 #[derive(Clone, Default)]
 pub(crate) struct Front(Arc<OnceLock<Router>>);
 
 impl Front {
-    /// Serves until `ending`; `plain_too` lets plain text in beside TLS.
+    /// Serves until `ending` is cancelled. `plain_too` accepts plaintext as well as TLS.
     pub(crate) async fn serve(
         self,
         (address, plain_too): (SocketAddr, bool),
@@ -34,7 +34,7 @@ impl Front {
         axum::serve(listener, service).with_graceful_shutdown(ending.cancelled_owned()).await.context("the API ended")
     }
 
-    /// From now on the server answers by itself.
+    /// Starts routing requests to the full API.
     pub(crate) fn open(&self, app: &Arc<App>) {
         tracing::info!(address = %app.flags.api, tokens = app.tokens.load().count(), "operator API");
         self.0.get_or_init(|| router(Arc::clone(app)));
@@ -49,7 +49,7 @@ async fn answer(State(Front(api)): State<Front>, request: Request) -> Response {
     if let Some(api) = api.get() {
         return api.clone().oneshot(request).await.into_response();
     }
-    let why = "the server has not opened its store yet, and its log says what it waits for";
-    let lift = "bring the store back, or ask another server";
+    let why = "the server has not opened its store yet; see its log for the cause";
+    let lift = "bring the store back, or try another server";
     Refused::from(ApiError::new(Code::NotReady, why, lift).retryable()).into_response()
 }

@@ -1,4 +1,4 @@
-//! What was: events, audit, decisions and their replay, from the journal.
+//! Journal endpoints: events, the audit log, decisions and replay.
 
 use super::auth::Caller;
 use super::extract::{Asked, Named};
@@ -26,26 +26,26 @@ use tidegate_store::record::{Entry, EntryBody, encode_cycle_output, read_input};
 use tokio_stream::wrappers::BroadcastStream;
 use utoipa::{IntoParams, ToSchema};
 
-/// Decisions of one page where no limit is named.
+/// Default page size for decisions.
 const LISTED: usize = 500;
-/// Entries of one page of the audit where no limit is named.
+/// Default page size for the audit log.
 const AUDITED: usize = 1_000;
 
-/// What a query of events may ask.
+/// Query parameters for events.
 #[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct EventQuery {
-    /// The newest so many; without `from`.
+    /// Return this many of the latest events. Ignored if `from` is set.
     #[serde(default = "fifty")]
     last: u64,
-    /// Stay, and send what comes.
+    /// Keep the stream open and send new events.
     #[serde(default)]
     follow: bool,
-    /// All after this sequence, out of the journal.
+    /// Return journal events after this sequence number.
     from: Option<u64>,
-    /// At most so many out of the journal and the memory; then comes what is new, or the end.
+    /// Maximum number of past events. Does not limit new events when following.
     limit: Option<u64>,
-    /// Only what was refused: to a person by a rule or a role, or by an edge.
+    /// Return only denied operator requests and resources rejected by edges.
     #[serde(default)]
     denied: bool,
 }
@@ -71,7 +71,7 @@ pub(super) async fn events(
     State(app): State<Arc<App>>,
     Asked(query): Asked<EventQuery>,
 ) -> Result<Response, Refused> {
-    // Followed from here on, so that nothing falls between the past and what comes.
+    // Subscribe first, so that no event is lost between the history and the live stream.
     let (kept, follow) = app.events.all();
     let end = read(&app, |store| Ok(history::end(store)?.sequence)).await;
     let first_kept = kept.iter().map(|e| e.sequence).find(|s| *s > 0).unwrap_or(u64::MAX);
@@ -79,17 +79,17 @@ pub(super) async fn events(
     let from = match (query.from, &end) {
         (Some(from), _) => from,
         (None, Ok(_)) => newest.saturating_sub(query.last),
-        // Who only asks for the newest is told what memory holds, though the store is away.
+        // While the store is unavailable, a request for the latest events is served from memory.
         (None, Err(_)) => newest.saturating_sub(query.last).max(first_kept - 1),
     };
-    // What memory holds is told from memory: with the clock of then. The journal holds what was before.
+    // Prefer events in memory, which have their monotonic timestamps. Older ones come from the journal.
     let until = if from.saturating_add(1) < first_kept { end?.min(first_kept - 1) } else { 0 };
     let kept: Vec<EventLine> = kept.into_iter().filter(|e| e.sequence > from).collect();
     let past = past(app, from, until).chain(stream::iter(kept).map(Ok));
     let past = past.try_filter(move |e| ready(query.wants(e)));
     let past = past.take(query.limit.map_or(usize::MAX, |l| usize::try_from(l).unwrap_or(usize::MAX)));
     let body = if query.follow {
-        // A follower too far behind is cut off: it comes again with `from`.
+        // A client that lags too far is disconnected and can resume with `from`.
         let coming = BroadcastStream::new(follow).take_while(|e| ready(e.is_ok()));
         let coming = coming.filter_map(|e| ready(e.ok())).filter(move |e| ready(query.wants(e)));
         Body::from_stream(past.chain(coming.map(Ok)).map_ok(|e| bytes(&e)))
@@ -99,8 +99,8 @@ pub(super) async fn events(
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
-/// The journal's entries after `from` and up to `until`, read as they are sent. One that cannot be read breaks the
-/// stream off: a hole must not look like an end.
+/// Streams journal entries after `from` up to `until`. A read error aborts the stream, so that a gap cannot be mistaken
+/// for the end.
 fn past(app: Arc<App>, from: u64, until: u64) -> impl Stream<Item = Result<EventLine, std::io::Error>> {
     let slices = stream::try_unfold((app, from), move |(app, from)| async move {
         if from >= until {
@@ -114,7 +114,7 @@ fn past(app: Arc<App>, from: u64, until: u64) -> impl Stream<Item = Result<Event
     slices.try_flatten()
 }
 
-/// The newest events: what memory holds, and where that is little a slice of the journal before it, if the store answers.
+/// The latest events from memory, preceded by a slice of the journal if there are few and the store is available.
 pub(super) async fn newest(app: &Arc<App>) -> Vec<EventLine> {
     let (kept, _) = app.events.all();
     if kept.len() >= history::SLICE_MAX {
@@ -129,10 +129,10 @@ pub(super) async fn newest(app: &Arc<App>) -> Vec<EventLine> {
 }
 
 fn internal(error: impl std::fmt::Display) -> Refused {
-    Refused::from(ApiError::new(Code::StoreUnavailable, error.to_string(), "look at the server's log").retryable())
+    Refused::from(ApiError::new(Code::StoreUnavailable, error.to_string(), "check the server log").retryable())
 }
 
-/// Reads on a thread that may block.
+/// Reads from the store on a blocking thread.
 pub(super) async fn read<T: Send + 'static>(
     app: &Arc<App>,
     f: impl FnOnce(&dyn Store) -> Result<T> + Send + 'static,
@@ -141,13 +141,13 @@ pub(super) async fn read<T: Send + 'static>(
     tokio::task::spawn_blocking(move || f(&*store)).await.map_err(internal)?.map_err(|e| internal(format!("{e:#}")))
 }
 
-/// Which page.
+/// Pagination parameters.
 #[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Page {
-    /// What comes after this number; without it, decisions: the newest.
+    /// Return entries after this number. Without it, the decisions endpoint returns the latest.
     after: Option<u64>,
-    /// At most so many; 1,000 at most.
+    /// Maximum number of entries, up to 1,000.
     limit: Option<usize>,
 }
 
@@ -184,7 +184,7 @@ pub(super) struct Decisions {
 #[utoipa::path(get, path = "/v1/decisions", params(Page), responses((status = 200, body = Decisions)))]
 pub(super) async fn decisions(_: Caller, State(app): State<Arc<App>>, Asked(page): Asked<Page>) -> Answered<Decisions> {
     let model = app.model()?;
-    // A trial has a decision too.
+    // A canary has its own decision.
     let tried = model.rollout.as_ref().map_or(0, |r| r.decision);
     let newest = model.decision.as_ref().map_or(0, |d| d.id).max(tried);
     let limit = page.limit.unwrap_or(LISTED);

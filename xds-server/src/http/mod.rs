@@ -1,4 +1,4 @@
-//! The operator API over HTTP/JSON, and the page for Prometheus.
+//! The HTTP/JSON operator API and the Prometheus endpoint.
 
 mod auth;
 mod backup;
@@ -27,10 +27,10 @@ use tidegate_api::document::Common;
 use tidegate_api::{ApiError, Code};
 use utoipa::OpenApi;
 
-/// A body larger than this is refused: configurations are the largest.
+/// Maximum request body size, large enough for a configuration.
 const BODY_MAX: usize = 32 << 20;
 
-/// A refusal on its way out.
+/// An API error as an HTTP response.
 #[derive(Debug)]
 pub(crate) struct Refused(Box<ApiError>);
 
@@ -53,12 +53,12 @@ impl IntoResponse for Refused {
     }
 }
 
-/// Work beside the loop that came to no end.
+/// The error for a background task that panicked or was cancelled.
 fn broken(error: &tokio::task::JoinError) -> ApiError {
-    ApiError::new(Code::Internal, error.to_string(), "look at the server's log")
+    ApiError::new(Code::Internal, error.to_string(), "check the server log")
 }
 
-/// What a handler gives.
+/// Result type of JSON handlers.
 pub(crate) type Answered<T> = Result<Json<T>, Refused>;
 
 #[derive(OpenApi)]
@@ -169,13 +169,13 @@ async fn nothing_here(uri: axum::http::Uri) -> Refused {
     Refused::from(ApiError::new(
         Code::NotFound,
         format!("the API has no {uri}"),
-        "GET /v1/openapi.json lists what there is",
+        "GET /v1/openapi.json lists the endpoints",
     ))
 }
 
 async fn not_so(method: axum::http::Method, uri: axum::http::Uri) -> Refused {
     let why = format!("{} does not take {method}", uri.path());
-    Refused::from(ApiError::new(Code::MethodNotAllowed, why, "GET /v1/openapi.json lists what there is"))
+    Refused::from(ApiError::new(Code::MethodNotAllowed, why, "GET /v1/openapi.json lists the endpoints"))
 }
 
 async fn metrics(State(app): State<Arc<App>>) -> Result<String, Refused> {
@@ -186,7 +186,7 @@ async fn metrics(State(app): State<Arc<App>>) -> Result<String, Refused> {
     app.metrics
         .page(&Scene { model, engine, store: &store, unresolved, gossip, servers, present })
         .map(|page| page + &certificates + &app.paging.page() + &app.databases.page() + &app.market.page(model))
-        .map_err(|e| Refused::from(ApiError::new(Code::Internal, e.to_string(), "report it")))
+        .map_err(|e| Refused::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))
 }
 
 async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, Refused> {
@@ -194,7 +194,7 @@ async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, Refused> {
     if app.engine.tag().is_none() {
         let why = "no plan is committed yet";
         return Err(Refused::from(
-            ApiError::new(Code::NotReady, why, "the first plan comes with the first cycle").retryable(),
+            ApiError::new(Code::NotReady, why, "retry after the first planning cycle").retryable(),
         ));
     }
     Ok("ready\n")

@@ -1,4 +1,4 @@
-//! What can be read now.
+//! Read-only endpoints for the current state.
 
 use super::auth::Caller;
 use super::extract::{Asked, Named};
@@ -59,7 +59,7 @@ pub(super) async fn splits(_: Caller, State(app): State<Arc<App>>) -> Answered<a
 #[utoipa::path(get, path = "/v1/plan", params(("lose" = Option<String>, Query), ("price" = Option<String>, Query)), responses((status = 200, body = api::WhatIf)))]
 pub(super) async fn what_if(_: Caller, State(app): State<Arc<App>>, asked: Asked<Suppose>) -> Answered<api::WhatIf> {
     let model = app.model()?;
-    // A whole plan: too long for a thread that serves sockets.
+    // Computing a full plan takes too long for an I/O thread.
     let planned = move || (asked.0.answer(&model, clock::now()), model);
     let (traffic, model) = app.market.in_turn(planned).await.map_err(|e| broken(&e))?;
     let traffic = traffic.map_err(crate::cluster::refusal)?;
@@ -70,7 +70,7 @@ fn not_found(what: &str, name: &str, known: &[String]) -> ApiError {
     ApiError::new(
         Code::NotFound,
         format!("the fleet has no {what} `{name}`"),
-        format!("name one of: {}", known.join(", ")),
+        format!("use one of: {}", known.join(", ")),
     )
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn explain_service(
     let out: Vec<&api::PlaceLine> = places.iter().filter(|p| p.disposition == "excluded").collect();
     if !out.is_empty() {
         sentences.push(format!(
-            "{} of {} class and place pairs are excluded; the reasons stand below",
+            "{} of {} class and region pairs are excluded; see the reasons below",
             out.len(),
             places.len()
         ));
@@ -132,7 +132,7 @@ pub(super) async fn explain_endpoint(
     explain_place(&app, "endpoint", &name).await
 }
 
-/// What there are verdicts on: the evidence, what would change it, and what was found of it lately.
+/// Explains a provider, region or endpoint: the evidence for its verdict, what would change it, and recent events.
 async fn explain_place(app: &Arc<App>, kind: &str, name: &str) -> Answered<api::Explanation> {
     let model = app.model()?;
     let (fleet, now) = (&model.fleet, clock::mono());
@@ -147,10 +147,10 @@ async fn explain_place(app: &Arc<App>, kind: &str, name: &str) -> Answered<api::
             p.region == fleet.regions[of.region.at()].name.to_string() && p.class.starts_with(&service(of))
         }
     });
-    // What bears no endpoint has no verdict.
+    // A location without endpoints has no verdict.
     let verdict = model.verdicts.iter().find(|v| v.accused == about);
     let said = |v: &Verdict| format!("it is {}: {}", v.health.word(), v.evidence(fleet, &model.findings()));
-    let mut sentences = vec![verdict.map_or_else(|| "nothing stands there that could fail".to_owned(), said)];
+    let mut sentences = vec![verdict.map_or_else(|| "it has no endpoints, so there is no verdict".to_owned(), said)];
     sentences.extend(general(&model));
     let drains = model.intents.drains.iter().filter(|d| words::concerns(fleet, about, d.scope.into()));
     sentences.extend(drains.map(|d| format!("drain #{} by {}: {}", d.id, d.by.0, d.reason)));

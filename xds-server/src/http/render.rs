@@ -1,4 +1,4 @@
-//! From the loop's picture to the API's shapes: names for indexes, sentences for reasons.
+//! Converts the controller's snapshot to API responses.
 
 use crate::app::App;
 use crate::clock;
@@ -67,7 +67,7 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
     }
 }
 
-/// Which of several servers drives.
+/// The current leader, if the store is shared.
 fn driver(app: &App, model: &Model) -> Option<api::DriverState> {
     let row = model.driver.clone();
     app.store.is_shared().then(|| {

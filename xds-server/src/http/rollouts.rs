@@ -1,4 +1,4 @@
-//! Configurations that one edge tries first, their history, and what stands.
+//! Endpoints for canary rollouts, their history and the active configuration.
 
 use super::auth::Caller;
 use super::extract::{Named, Wish};
@@ -35,7 +35,8 @@ fn line(of: &Rollout, stands: Option<u64>) -> api::RolloutLine {
     }
 }
 
-/// The rows of the store, the newest as the driver's loop knows it: one that follows has it from there; and which of them runs.
+/// Returns the stored rollouts and the ID of the active one. On the leader, the latest rollout comes from the
+/// controller instead of the store.
 async fn rows(app: &Arc<App>, model: &Model) -> Result<(Vec<Rollout>, Option<u64>), Refused> {
     let mut rows = read(app, |store| Ok(persist::rollouts(store)?)).await?;
     if let Some(newest) = model.rollout.as_ref().filter(|_| model.drives) {
@@ -103,12 +104,12 @@ pub(super) async fn begin(
     let model = app.model()?;
     let stands = model.fleet.revision.to_string();
     if let Some(from) = from.filter(|from| *from != stands) {
-        let why = format!("revision {stands} was taken meanwhile; this one was compared with {from}");
-        let error = ApiError::new(Code::ReloadRaced, why, "look at what stands now, then try again").retryable();
+        let why = format!("revision {stands} was applied concurrently; this configuration was compared with {from}");
+        let error = ApiError::new(Code::ReloadRaced, why, "review the active configuration, then try again").retryable();
         return Err(act.refused(error).await);
     }
     if documents.is_empty() {
-        let error = ApiError::new(Code::BadRequest, "no document was sent", "send the files of the configuration");
+        let error = ApiError::new(Code::BadRequest, "no document was sent", "send the configuration files");
         return Err(act.refused(error).await);
     }
     let first = if at_once { First::All } else { First::Edge { named: edge, edges: app.peers.able() } };

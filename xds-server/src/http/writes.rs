@@ -1,4 +1,4 @@
-//! What people ask for. Every write needs a reason and at least the role `operator`.
+//! Write endpoints. Every write needs a reason and at least the `operator` role.
 
 use super::auth::Caller;
 use super::extract::{Named, Wish, bad};
@@ -17,23 +17,23 @@ use tidegate_controller::{Answer, Ask, First, Input, Model, RampAsk};
 use tidegate_domain::{Fleet, Millis, Plan};
 use tidegate_translate::hosts;
 
-/// Grace for open streams where none is named.
+/// Default grace period for open streams.
 const GRACE: Millis = Millis(300_000);
 
-/// How long a word on a provider's API counts where it is not named.
+/// Default duration of a provider API override.
 const API_WORD: Millis = Millis(4 * 3_600_000);
 
-/// A write that somebody asks for: who, what, why. Every refusal of it is put on record: here, or by the loop.
+/// A write request with its caller and reason. Every denial is journaled, either here or by the controller.
 pub(super) struct Act<'a> {
     app: &'a App,
     caller: &'a Caller,
-    /// As a noun: `the drain of aws`.
+    /// Description for the audit log, such as `the drain of aws`.
     asked: String,
     reason: &'a str,
 }
 
 impl<'a> Act<'a> {
-    /// Judges the role and the reason.
+    /// Validates the caller's role and the reason.
     pub(super) async fn new(
         app: &'a App,
         caller: &'a Caller,
@@ -42,7 +42,7 @@ impl<'a> Act<'a> {
         reason: &'a str,
     ) -> Result<Self, Refused> {
         let act = Self { app, caller, asked, reason: reason.trim() };
-        let no_reason = || bad("the reason is empty", "say in a few words why; it stands in the audit");
+        let no_reason = || bad("the reason is empty", "give a short reason; it is recorded in the audit log");
         let good = caller.needs(role, &act.asked);
         let good = good.and_then(|()| if act.reason.is_empty() { Err(Box::new(no_reason())) } else { Ok(()) });
         match good {
@@ -51,7 +51,7 @@ impl<'a> Act<'a> {
         }
     }
 
-    /// Puts a refusal on record; it stands whether or not that can be done.
+    /// Journals a denial. The request is denied even if journaling fails.
     pub(super) async fn refused(&self, error: ApiError) -> Refused {
         let details = if error.details.is_empty() { String::new() } else { format!(": {}", error.details.join("; ")) };
         let (by, reason, asked) = (self.caller.subject.clone(), self.reason.to_owned(), self.asked.clone());
@@ -137,8 +137,8 @@ pub(super) async fn drain_state(
     let Some(drain) = model.intents.drains.iter().find(|d| d.id == id) else {
         return Err(ApiError::new(
             Code::NotFound,
-            format!("drain #{id} does not stand"),
-            "`tidegate drains` lists what does",
+            format!("drain #{id} is not active"),
+            "`tidegate drains` lists active drains",
         )
         .into());
     };
@@ -157,13 +157,13 @@ pub(super) async fn automation(
     let pause = match action.as_str() {
         "pause" => true,
         "resume" => false,
-        other => return Err(act.refused(bad(format!("`{other}` is no action"), "write pause or resume")).await),
+        other => return Err(act.refused(bad(format!("unknown action `{other}`"), "use pause or resume")).await),
     };
     let (safety, economic) = match kind.as_str() {
         "safety" => (true, false),
         "economic" => (false, true),
         "all" => (true, true),
-        other => return Err(act.refused(bad(format!("`{other}` is no kind"), "write safety, economic or all")).await),
+        other => return Err(act.refused(bad(format!("unknown kind `{other}`"), "use safety, economic or all")).await),
     };
     done(&act.ask(Ask::Automation { pause, safety, economic, lasting: for_ms.map(Millis) }).await?)
 }
@@ -176,13 +176,13 @@ pub(super) async fn provider_api(
     Wish(wish): Wish<api::ProviderApiRequest>,
 ) -> Answered<api::Done> {
     let api::ProviderApiRequest { word, for_ms, reason: why } = wish;
-    let asked = format!("the word of {word} on the API of {provider}");
+    let asked = format!("the override `{word}` for the API of {provider}");
     let act = Act::new(&app, &caller, Role::Operator, asked, &why).await?;
     let trouble = match word.as_str() {
         "trouble" => Some(true),
         "well" => Some(false),
         "forget" => None,
-        other => return Err(act.refused(bad(format!("`{other}` is no word"), "write trouble, well or forget")).await),
+        other => return Err(act.refused(bad(format!("unknown override `{other}`"), "use trouble, well or forget")).await),
     };
     done(&act.ask(Ask::ProviderApi { provider, trouble, lasting: for_ms.map_or(API_WORD, Millis) }).await?)
 }
@@ -199,7 +199,7 @@ pub(super) async fn ramp(
         "pause" => RampAsk::Pause,
         "resume" => RampAsk::Resume,
         "abort" => RampAsk::Abort,
-        other => return Err(act.refused(bad(format!("`{other}` is no action"), "write pause, resume or abort")).await),
+        other => return Err(act.refused(bad(format!("unknown action `{other}`"), "use pause, resume or abort")).await),
     };
     done(&act.ask(Ask::Ramp(ask)).await?)
 }
@@ -216,9 +216,9 @@ pub(super) async fn join(
     let made = feed::invite(&app.invitations, &vantage, lasting);
     let token = match made {
         Ok(token) => token,
-        Err(error) => return Err(act.refused(bad(error.to_string(), "write another `for_ms`, or wait")).await),
+        Err(error) => return Err(act.refused(bad(error.to_string(), "change `for_ms`, or wait for unused tokens to expire")).await),
     };
-    // What the loop does not put on record was never shown: it ends unused.
+    // If journaling fails, the token is never returned and expires unused.
     act.ask(ask).await?;
     let until_ms = (clock::wall() + lasting).0;
     Ok(Json(api::JoinToken { api_version: api::VERSION.to_owned(), vantage, token, until_ms }))
@@ -249,8 +249,8 @@ pub(super) async fn reload(
     Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed: answer.changed, sentences }))
 }
 
-/// The documents that were sent, or the server's own directory, ready to be asked for; all faults at once, and notes. Reading,
-/// compiling and comparing may take a while: on a thread that may block.
+/// Builds a reload command from the submitted documents, or from the server's directory if there are none. Returns it
+/// with warnings, or all errors at once. Loading, compiling and comparing run on a blocking thread.
 pub(super) async fn prepare(
     app: &App,
     documents: Vec<api::Document>,
@@ -294,16 +294,16 @@ pub(super) async fn prepare(
     Ok((ask, notes))
 }
 
-/// Finds the host names of a new fleet before any edge is told of them; a note where some are not found.
+/// Resolves a new fleet's host names before edges receive it. Returns a warning if some do not resolve.
 async fn look_up(app: &App, old: &Fleet, new: &Fleet) -> Result<Option<String>, Box<ApiError>> {
     let hosts = hosts::hosts(new);
-    // One that follows refuses whatever is asked.
+    // A follower rejects the request anyway.
     let Some(term) = app.term().filter(|_| !hosts.is_empty()) else { return Ok(None) };
     app.names.look_up(&hosts).await;
     app.names.keep(term).await;
     hosts::judge(old, new, &app.names.known()).map_err(|services| {
         let what = format!("{} without any address; nothing was changed", words::counted(services.len(), "service"));
-        let next = "mend the host names, or write IP addresses; where the resolver is at fault, try again";
+        let next = "fix the host names or use IP addresses; if the resolver failed, try again";
         Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(services).retryable())
     })
 }

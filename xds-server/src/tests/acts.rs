@@ -1,4 +1,4 @@
-//! What people ask for over the API: the handler, the loop behind it, and what is then shown and on record.
+//! Tests of write requests through the handler and controller, and of the resulting state and audit log.
 
 use super::Stand;
 use crate::{clock, http};
@@ -14,7 +14,7 @@ use tidegate_domain::{Millis, ProviderIx};
 use tower::ServiceExt;
 
 impl Stand {
-    /// Posts with this token, and does as the loop does until there is an answer.
+    /// Posts a request and runs the controller until the response arrives.
     async fn post(&mut self, path: &str, token: Option<&str>, body: &Value) -> Result<(StatusCode, String)> {
         let mut request = Request::post(path).header("content-type", "application/json");
         if let Some(token) = token {
@@ -25,14 +25,14 @@ impl Stand {
         let response = loop {
             tokio::select! {
                 response = &mut call => break response?,
-                input = self.asked.recv() => self.take(input.context("nobody asks any more")?)?,
+                input = self.asked.recv() => self.take(input.context("the input channel closed")?)?,
             }
         };
-        // Whoever is refused gets the answer and waits for no record of it.
+        // A denial is returned without waiting for it to be journaled.
         while let Ok(input) = self.asked.try_recv() {
             self.take(input)?;
         }
-        // What the loop itself refused is written when it turns next.
+        // The controller journals its own denials on the next step.
         self.take(Input::Tick)?;
         let status = response.status();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await?;
@@ -55,7 +55,7 @@ impl Stand {
         Ok(verdicts.findings.into_iter().filter(|f| f.kind == "api").map(|f| f.name).collect())
     }
 
-    /// How long the word on a provider's API still counts.
+    /// Remaining duration of the override for a provider's API.
     fn left(&self, provider: &str) -> Option<Millis> {
         let model = self.app.model.load_full()?;
         let of = |p: ProviderIx| model.fleet.providers[p.at()].name.as_str() == provider;
@@ -71,20 +71,20 @@ async fn a_word_on_a_providers_api_is_taken_shown_and_taken_back() -> Result<()>
     assert_eq!(done.sentences, ["aws keeps its traffic; nothing but safety moves changes what it carries"]);
     assert!(done.changed && done.api_version == "tidegate/v1", "{done:?}");
     assert_eq!(stand.troubled().await?, ["aws"]);
-    let left = stand.left("aws").context("no word stands")?;
+    let left = stand.left("aws").context("no active override")?;
     assert!(left <= Millis(3_600_000) && left > Millis(3_500_000), "{left}");
-    // The newest word stands in place of the one before, and counts for four hours where no time is named.
+    // A new override replaces the previous one and defaults to four hours.
     stand.done("gcp", &json!({"word": "trouble", "reason": "a test"})).await?;
-    let left = stand.left("gcp").context("no word stands")?;
+    let left = stand.left("gcp").context("no active override")?;
     assert!(left <= Millis(14_400_000) && left > Millis(14_300_000), "{left}");
     let done = stand.done("aws", &json!({"word": "well", "reason": "we asked them"})).await?;
-    assert_eq!(done.sentences, ["the API of aws counts as well, whatever the probes see"]);
+    assert_eq!(done.sentences, ["the API of aws counts as healthy, whatever the probes see"]);
     assert_eq!(stand.troubled().await?, ["gcp"]);
     let forget = json!({"word": "forget", "reason": "it is over"});
     assert!(stand.done("gcp", &forget).await?.changed && stand.troubled().await?.is_empty());
     assert_eq!(stand.left("gcp"), None);
-    assert!(!stand.done("gcp", &forget).await?.changed, "there is nothing to take back");
-    // Who said what and why is on record, in its order.
+    assert!(!stand.done("gcp", &forget).await?.changed, "there is no override to clear");
+    // The audit log has each operator and reason, in order.
     let audit: Audit = stand.get("/v1/audit").await?;
     let said: Vec<(&str, &str)> = audit.acts.iter().map(|a| (a.kind.as_str(), a.about.as_str())).collect();
     assert_eq!(said, [("api", "aws"), ("api", "gcp"), ("api", "aws"), ("api", "gcp")]);
@@ -102,7 +102,7 @@ async fn what_no_word_on_an_api_can_be_is_refused_and_on_record() -> Result<()> 
     let (bad, unknown) = ((StatusCode::BAD_REQUEST, "TG-1003"), (StatusCode::NOT_FOUND, "TG-1004"));
     for (provider, body, (status, code), lift, recorded) in [
         ("aws", word("broken", "a test"), bad, "trouble, well or forget", true),
-        ("aws", word("trouble", "  "), bad, "say in a few words why", true),
+        ("aws", word("trouble", "  "), bad, "give a short reason", true),
         ("awz", word("trouble", "a test"), unknown, "name one of: aws, azure, gcp", true),
         ("aws", lasting(999), bad, "1s to 7d", true),
         ("aws", lasting(7 * 86_400_000 + 1), bad, "1s to 7d", true),
@@ -120,7 +120,7 @@ async fn what_no_word_on_an_api_can_be_is_refused_and_on_record() -> Result<()> 
     assert!(status == StatusCode::FORBIDDEN && text.contains("needs the role operator"), "{status}: {text}");
     let (status, _) = stand.post(path, None, &word("trouble", "a test")).await?;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
-    assert!(stand.troubled().await?.is_empty() && stand.left("aws").is_none(), "nothing stands");
+    assert!(stand.troubled().await?.is_empty() && stand.left("aws").is_none(), "no override is active");
     let denied = stand.events("from=0&denied=true").await?;
     let by: Vec<&str> = denied.iter().filter_map(|e| e.by.as_deref()).collect();
     assert_eq!(by, ["anna", "anna", "anna", "anna", "anna", "vera"], "{denied:?}");
@@ -146,7 +146,7 @@ async fn host_names_are_found_before_a_configuration_is_taken() -> Result<()> {
     let error: ApiError = serde_json::from_str(&text).with_context(|| text.clone())?;
     assert_eq!((status, error.code.as_str()), (StatusCode::UNPROCESSABLE_ENTITY, "TG-2003"), "{error:?}");
     assert!(error.details.len() == 1 && error.details[0].contains("x.11.11.invalid"), "{error:?}");
-    assert_eq!(revision(&stand), before, "a service without any address was taken");
+    assert_eq!(revision(&stand), before, "a service without any address was accepted");
     let mixed = swapped([("host: 127.0.11.11", "host: LocalHost"), ("host: 127.0.11.12", "host: typo.invalid")]);
     let (status, text) = stand.post("/v1/config/reload", Some(&admin), &mixed).await?;
     assert!(status == StatusCode::OK && text.contains("no request until they are: typo.invalid"), "{status}: {text}");

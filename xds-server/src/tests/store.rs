@@ -1,4 +1,4 @@
-//! What the server says and does where its store is away, or holds less than it did.
+//! Tests of the server with a store that is unavailable or was rolled back.
 
 use super::Stand;
 use crate::http;
@@ -12,7 +12,7 @@ use tidegate_xds::server::{Snapshot, Variant};
 use tokio::sync::mpsc;
 use tower::ServiceExt;
 
-/// Tells edges that this generation stands.
+/// Publishes `generation` to edges.
 fn publish(stand: &Stand, generation: u64) -> Result<()> {
     let mut snapshot = Snapshot::builder();
     snapshot.variant(&Variant::new("edge-de"));
@@ -20,12 +20,12 @@ fn publish(stand: &Stand, generation: u64) -> Result<()> {
     Ok(())
 }
 
-/// As an etcd that was put back from its own snapshot.
+/// Simulates an etcd restored from its own snapshot.
 #[tokio::test]
 async fn nobody_drives_on_a_store_that_holds_less_than_edges_were_told() -> Result<()> {
     let stand = Stand::new()?;
     let store = &*stand.app.store;
-    let stands = persist::committed(store)?.context("a plan stands")?.generation;
+    let stands = persist::committed(store)?.context("a committed plan")?.generation;
     let me = Identity { name: "server-1".to_owned(), api: "http://10.0.0.1:8400".to_owned() };
     publish(&stand, stands)?;
     let led = crate::cluster::lead(&*stand.app, Claim::default(), &me);
@@ -36,7 +36,7 @@ async fn nobody_drives_on_a_store_that_holds_less_than_edges_were_told() -> Resu
     let Led::Unavailable { words } = &led else { bail!("{led:?}") };
     assert!(words.contains("an older copy") && words.contains("xds-server --restore"), "{words}");
     assert_eq!(persist::term(store)?, term, "no term was taken");
-    // Whoever follows says so too.
+    // A follower reports the same state.
     let (inputs, mut told) = mpsc::channel(16);
     let watching = tokio::spawn(crate::cluster::watch(Arc::clone(&stand.app), inputs));
     let first = told.recv().await;
@@ -48,7 +48,7 @@ async fn nobody_drives_on_a_store_that_holds_less_than_edges_were_told() -> Resu
 #[tokio::test]
 async fn nothing_is_ok_where_the_store_is_not() -> Result<()> {
     let stand = Stand::new()?;
-    let mut model = (*stand.app.model.load_full().context("a picture")?).clone();
+    let mut model = (*stand.app.model.load_full().context("a snapshot")?).clone();
     model.alarms.clear();
     let words = "no leader".to_owned();
     for store in [
@@ -87,6 +87,6 @@ async fn the_api_says_that_it_waits_until_there_is_a_server_behind_it() -> Resul
     }
     front.open(&stand.app);
     assert_eq!(ask("/healthz").await?, (StatusCode::OK, "alive\n".to_owned()));
-    assert_eq!(ask("/v1/status").await?.0, StatusCode::UNAUTHORIZED, "and it wants a token");
+    assert_eq!(ask("/v1/status").await?.0, StatusCode::UNAUTHORIZED, "the full API requires a token");
     Ok(())
 }

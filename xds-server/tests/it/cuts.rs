@@ -1,4 +1,5 @@
-//! kill -9 at every write: the server dies with the write kept or not, and another starts on what is there.
+//! Crash tests: kills the server at every write, with the write applied or lost, and restarts it on the resulting
+//! store.
 
 use crate::wire;
 use crate::world::shell::{Fault, Shelf};
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use tidegate_store::conformance::Hand;
 use tidegate_store::{Embedded, Options};
 
-/// A life with a drain, an outage, a restore and a reload, until the store is cut off or the life is over.
+/// Runs a drain, an outage, a restore and a reload, unless the store is cut off first.
 fn life(w: &mut World) {
     w.start();
     w.run(8_000);
@@ -40,11 +41,11 @@ fn a_kill_at_every_write_leaves_the_old_state_or_the_new() {
             w.shelf.cut = None;
             w.dead.clear();
             if let Some(then) = found.as_ref().filter(|f| f.fleet != w.candidate.fleet.revision) {
-                // The reload was kept: the next start reads the new directory.
+                // The reload was persisted, so the next start uses the new configuration.
                 w.candidate = payroll(&[("settle: 10s", "settle: 5s")]);
                 assert_eq!(then.fleet, w.candidate.fleet.revision);
             }
-            // Old or new: nothing that was shown is missing, and at most the cut write is ahead of it.
+            // Nothing published is missing from the store, and the store is ahead by at most the interrupted write.
             let (has, saw) = (found.map_or(0, |f| f.generation), shown.map_or(0, |s| s.generation));
             assert!(has == saw || (kept && has == saw + 1), "cut {at} (kept: {kept}): {has} stored, {saw} shown");
             w.restart();
@@ -70,7 +71,7 @@ fn the_embedded_store_carries_a_life_and_its_restarts() {
     let (generation, stood) = (w.published.last().unwrap().generation, w.plan());
     let decisions = checks::whole(&w).unwrap();
     assert!(decisions >= 4, "{decisions} decisions replay");
-    // The file is let go of, and opened again.
+    // Close the file and reopen it.
     w.shelf = Shelf::memory();
     w.shelf = open();
     w.restart();

@@ -1,6 +1,6 @@
-//! The whole system in one process and in virtual time: probers, the loop, a store, the translation to xDS.
+//! Scenario tests of the whole system in one process: probers, the controller, a store and the xDS translation.
 //!
-//! Owns the stories that a person is told. Refuses real time, real sockets and real disks but for the embedded store.
+//! They run in virtual time, with no sockets and no disk except for the embedded store.
 
 mod cuts;
 mod stories;

@@ -1,4 +1,4 @@
-//! The stories, each with its numbers in virtual milliseconds: probes every 500 ms, gossip 40 ms, a write 20 ms.
+//! End-to-end scenarios in virtual time: probes every 500 ms, 40 ms of gossip delay and 20 ms per write.
 
 use crate::wire;
 use crate::world::*;
@@ -7,17 +7,17 @@ use std::sync::Arc;
 use tidegate_controller::{Ask, Input, StoreState};
 use tidegate_domain::*;
 
-/// From the fault to the published plan that leaves the dead cloud, at most.
+/// Maximum time from a failure to the published plan that leaves the dead cloud.
 const MOVED_MS: u64 = 1_100;
-/// The same where a probe fails by its time-out of 400 ms.
+/// The same limit when probes fail by their 400 ms timeout.
 const MOVED_HUNG_MS: u64 = 1_500;
 
-/// The example with a minimum residency that a test can wait for.
+/// The example with a dwell time short enough for a test.
 fn quick() -> tidegate_controller::Candidate {
     payroll(&[("minResidency: 30min", "minResidency: 20s")])
 }
 
-/// The example with a second service, one endpoint of it at three places.
+/// The example plus a second service with one endpoint in each of three regions.
 fn two_services() -> tidegate_controller::Candidate {
     const SECOND: &str = "apiVersion: tidegate/v1
 kind: Service
@@ -46,20 +46,20 @@ spec:
     payroll(&[(first, &format!("{SECOND}{first}"))])
 }
 
-/// At the end of every story: all is recorded and replays, and no snapshot ever named a forbidden endpoint.
+/// Final checks of every scenario: everything is recorded and replays, and no snapshot contained a forbidden endpoint.
 fn closing(w: &World) {
     checks::whole(w).unwrap();
     for p in &w.published {
         wire::lawful(&p.fleet, &p.plan).unwrap();
     }
-    assert!(w.published.windows(2).all(|p| p[0].generation < p[1].generation), "no restart, so every one is new");
+    assert!(w.published.windows(2).all(|p| p[0].generation < p[1].generation), "without a restart, every generation is new");
     assert_eq!((w.model().store, w.model().refused), (StoreState::Well, 0));
 }
 
 #[test]
 fn provider_down() {
     for (fail_ms, limit) in [(0, MOVED_MS), (400, MOVED_HUNG_MS)] {
-        // Whatever the moment within a probe's period.
+        // Try every offset within a probe interval.
         for offset in [0, 100, 200, 300, 400] {
             let mut w = World::settled(quick());
             assert_eq!(w.share("payroll/eu", "edge-de", "aws"), 6000);
@@ -71,7 +71,7 @@ fn provider_down() {
             assert!(took <= limit, "{took} ms after the fault (fails after {fail_ms} ms, offset {offset} ms)");
             assert_eq!(w.share("payroll/eu", "edge-de", "gcp/europe-west1"), 0);
             let verdict = w.told.iter().rfind(|t| t.1.kind == "verdict" && t.1.about == "aws").unwrap();
-            assert!(w.clock - verdict.0 <= 2 * STEP_MS, "verdict to plan: a write and its answer");
+            assert!(w.clock - verdict.0 <= 2 * STEP_MS, "a verdict reaches the plan within one store round trip");
             closing(&w);
         }
     }
@@ -84,7 +84,7 @@ fn two_providers() {
     w.kill("azure");
     let took = w.until(6_000, "both empty", |w| w.carried("aws") + w.carried("azure") == 0);
     println!("two providers: moved after {took} ms");
-    // The senses of the dead clouds count until their reports are stale, at 3 s.
+    // Reports from the dead clouds' probers count until they go stale after 3 s.
     assert!(took <= 3_200, "{took} ms");
     for split in w.plan().splits.iter().filter(|s| w.fleet().classes[s.class.at()].priority == 0) {
         assert!(!matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO), "high class shed: {split:?}");
@@ -92,8 +92,8 @@ fn two_providers() {
     closing(&w);
 }
 
-/// Two of a region's three endpoints die, and these are all that one of its two services has there: the region is well, and people
-/// must hear of the service.
+/// Two of a region's three endpoints die, and they are all that one service has there. The region stays healthy, so the
+/// service must be reported separately.
 #[test]
 fn a_service_that_is_lost_in_a_region_is_told() {
     let mut w = World::settled(two_services());
@@ -112,7 +112,7 @@ fn a_service_that_is_lost_in_a_region_is_told() {
     assert_eq!(lost.len(), 1, "{lost:?}");
     assert_eq!((lost[0].0.as_str(), lost[0].1.as_str()), ("place payroll in aws/eu-central-1", "down"));
     assert!(lost[0].2.contains(" agree, from "), "{lost:?}");
-    // What the edges find of the other service is told beside it, and of this one not again.
+    // The edges' finding on the other service is listed too, and this service is not repeated.
     let found = |service: &str, word| Finding {
         kind: "place",
         name: format!("{service} in aws/eu-central-1"),
@@ -124,7 +124,7 @@ fn a_service_that_is_lost_in_a_region_is_told() {
     let names: Vec<(&str, &str)> = both.iter().map(|(what, health, _)| (what.as_str(), health.as_str())).collect();
     assert_eq!(names, [("place payroll in aws/eu-central-1", "down"), ("place wages in aws/eu-central-1", "degraded")]);
     assert!(both[0].2.ends_with("payroll is failing: payroll failing"), "{both:?}");
-    // When the region is down it stands for its services.
+    // A down region hides its services.
     w.dead.insert(place);
     w.until(6_000, "region down", |w| w.model().state.regions[place.at()].0 == Health::Down);
     let all = told(&w, &[found("payroll", "failing")]);
@@ -146,7 +146,7 @@ fn all_down_by_a_wrong_health_check_keeps_the_weights() {
     w.run(20_000);
     assert_same_weights(&w.plan(), &stood);
     assert!(w.model().alarms.is_empty(), "{:?}", w.model().alarms);
-    assert!(w.published.iter().all(|p| weights(&p.plan) == weights(&stood)), "and at no moment between");
+    assert!(w.published.iter().all(|p| weights(&p.plan) == weights(&stood)), "the weights never changed in between");
     closing(&w);
 }
 
@@ -192,7 +192,7 @@ fn recovery_is_a_slow_ramp_after_minimum_residency() {
     }
     let steps: Vec<u16> = shares.iter().map(|s| s.1).collect();
     assert_eq!(steps, [0, 3400, 6000]);
-    assert!(shares[1].0 - left >= 20_000, "minimum residency: {} ms", shares[1].0 - left);
+    assert!(shares[1].0 - left >= 20_000, "dwell time: {} ms", shares[1].0 - left);
     assert!((10_000..11_500).contains(&(shares[2].0 - shares[1].0)), "settle: {shares:?}");
     assert_eq!(weights(&w.plan()), before);
     closing(&w);
@@ -209,7 +209,7 @@ fn operator_drain_takes_two_steps_and_a_restore_brings_it_back() {
     let took = w.until(15_000, "eu drained", |w| w.share("payroll/eu", "edge-de", "aws") == 0);
     assert!((9_900..=11_000).contains(&took), "{took} ms");
     w.until(40_000, "all drained", |w| w.carried("aws") == 0);
-    assert_eq!(weights(&w.plan()), weights(answer.plans.as_ref().map(|p| &*p.1).unwrap()), "as it was promised");
+    assert_eq!(weights(&w.plan()), weights(answer.plans.as_ref().map(|p| &*p.1).unwrap()), "matches the preview");
     w.run(60_000);
     assert_eq!(w.carried("aws"), 0);
     w.ask(restore("aws")).unwrap();
@@ -240,7 +240,7 @@ fn forbidden_cheapest_and_its_control() {
     }
     assert!(seen(&w, "payroll/open") > 0, "Belgium serves its own class all along");
     closing(&w);
-    // Without the rule the same fault reaches Belgium: the zeros above mean something.
+    // Control: without the rule, the same failure moves traffic to Belgium, so the zeros above are meaningful.
     let mut control = World::settled(payroll(&[free, ("permitted: [DE, NL]", "permitted: [DE, NL, BE]")]));
     control.kill("aws");
     control.run(20_000);
@@ -252,8 +252,8 @@ fn capacity_cascade_sheds_only_the_low_class() {
     let raised =
         payroll(&[("demand: { edge-de: 20 rps, edge-us: 20 rps }", "demand: { edge-de: 490 rps, edge-us: 490 rps }")]);
     let mut w = World::settled(raised);
-    assert!(w.model().alarms.is_empty(), "all fits while all live: {:?}", w.model().alarms);
-    assert!(!w.model().gaps.is_empty(), "and what a loss would shed was known beforehand");
+    assert!(w.model().alarms.is_empty(), "everything fits while all regions are up: {:?}", w.model().alarms);
+    assert!(!w.model().gaps.is_empty(), "the shedding was predicted");
     w.kill("aws");
     w.until(4_000, "aws empty", |w| w.carried("aws") == 0);
     w.run(10_000);
@@ -284,7 +284,7 @@ fn one_lying_vantage_and_one_blind_group_move_nothing() {
     w.blind.insert(2, aws.clone());
     w.run(20_000);
     assert_eq!(w.published.len(), published, "one liar");
-    // Both of azure's probers lose sight of the cloud that carries 60 %.
+    // Both Azure probers lose sight of the cloud that serves 60 %.
     w.blind.insert(3, aws);
     w.run(20_000);
     assert_eq!(w.published.len(), published, "one vantage group");
@@ -331,7 +331,7 @@ fn probers_die_while_a_provider_is_dead() {
 fn the_control_plane_dies_then_a_provider_then_it_returns() {
     let mut w = World::settled(quick());
     let (stood, last) = (w.plan(), w.published.last().unwrap().generation);
-    // Nobody decides for a while: what is published stands, edges keep it.
+    // While no server is running, edges keep the last published plan.
     w.kill("aws");
     let published = w.published.len();
     w.restart();
@@ -349,7 +349,7 @@ fn the_control_plane_dies_then_a_provider_then_it_returns() {
     assert!(w.ask(paused).unwrap().changed);
 }
 
-/// Its health path answers 200, and what people ask of it fails: all of it, or one request in eight.
+/// The health check returns 200 while real requests fail: all of them, or one in eight.
 #[test]
 fn what_fails_by_its_requests_alone_loses_its_weight() {
     for (per_mille, first_ms, empty_ms) in [(1_000, 5_000, 5_000), (125, 5_000, 16_000)] {
@@ -357,7 +357,7 @@ fn what_fails_by_its_requests_alone_loses_its_weight() {
         w.edges = true;
         let published = w.published.len();
         w.run(30_000);
-        assert_eq!(w.published.len(), published, "what is well stays");
+        assert_eq!(w.published.len(), published, "healthy regions keep their traffic");
         let place = w.region("aws/eu-central-1");
         let on = |w: &World| w.share("payroll/eu", "edge-de", "aws/eu-central-1");
         let (before, told) = (on(&w), w.told.len());
@@ -369,29 +369,29 @@ fn what_fails_by_its_requests_alone_loses_its_weight() {
         let word = if per_mille == 1_000 { "failing" } else { "erring" };
         let text = format!("place payroll in aws/eu-central-1 is {word} (");
         assert!(w.told[told..].iter().any(|t| t.1.kind == "finding" && t.1.text.contains(&text)), "{text}");
-        // `status` gives the word of those who say so, not the votes of probers that see it well.
+        // `status` shows the edges' evidence, not the votes of probers that see the region as healthy.
         let (model, fleet) = (w.model(), w.fleet());
         let unwell = tidegate_api::words::unwell(&fleet, &model.verdicts, &model.findings(), Mono(0));
         let region = unwell.iter().find(|u| u.what == "region aws/eu-central-1");
         let evidence = region.map(|u| u.evidence.clone()).unwrap_or_default();
         assert!(evidence.starts_with(&format!("payroll is {word}: ")) && !evidence.contains("agree"), "{unwell:?}");
-        assert!(w.model().state.regions.iter().all(|r| r.0 != Health::Down), "a region falls by the probers alone");
-        // It is kept away from, and tried again by the ramp when its time is over.
+        assert!(w.model().state.regions.iter().all(|r| r.0 != Health::Down), "only probers can declare a region down");
+        // Traffic stays away until the hold expires and the ramp retries the region.
         w.run(30_000);
         assert!(w.plan().splits.iter().all(|s| s.share(place) == Bps::ZERO));
         closing(&w);
     }
 }
 
-/// Its health path answers well and quickly, and what people ask of it takes twenty times as long as it did.
+/// The health check stays fast while real requests take twenty times as long.
 #[test]
 fn what_is_slow_by_its_requests_alone_loses_its_weight() {
     let mut w = World::settled(quick());
     w.edges = true;
-    // What is usual is learned in the first 30 s.
+    // The baseline is learned in the first 30 s.
     let published = w.published.len();
     w.run(60_000);
-    assert_eq!(w.published.len(), published, "what is well stays");
+    assert_eq!(w.published.len(), published, "healthy regions keep their traffic");
     let place = w.region("aws/eu-central-1");
     let on = |w: &World| w.share("payroll/eu", "edge-de", "aws/eu-central-1");
     let (before, told) = (on(&w), w.told.len());
@@ -408,7 +408,7 @@ fn what_is_slow_by_its_requests_alone_loses_its_weight() {
     closing(&w);
 }
 
-/// The two probers outside the clouds lose a region: the clients near them leave it, nobody else does.
+/// The two probers outside the clouds cannot reach a region. Only the clients near them leave it.
 #[test]
 fn a_path_failure_moves_the_clients_of_one_side() {
     let mut w = World::settled(quick());

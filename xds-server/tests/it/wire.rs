@@ -1,26 +1,26 @@
-//! What edges would be told: read back from the translated resources themselves, not from the plan.
+//! Checks what edges would receive by reading the translated xDS resources instead of the plan.
 
 use std::collections::BTreeMap;
 use tidegate_domain::*;
 use tidegate_translate::{names, translate};
 
-/// Every address of every assignment lies where the class and its group may be.
+/// Checks that every address in every assignment is permitted for its class and group.
 pub(crate) fn lawful(fleet: &Fleet, plan: &Plan) -> Result<usize, String> {
     lawful_by(fleet, fleet, plan)
 }
 
-/// As [`lawful`], of what is told by `teller`'s view of the law.
+/// Like [`lawful`], but translates with the residency rules of `teller`.
 fn lawful_by(fleet: &Fleet, teller: &Fleet, plan: &Plan) -> Result<usize, String> {
-    // host:port to the place, by the fleet's own list.
+    // Maps host:port to its region, from the fleet's endpoints.
     let places: BTreeMap<String, RegionIx> =
         fleet.endpoints.iter().map(|e| (format!("{}:{}", e.host, e.port), e.region)).collect();
     let mut addresses = 0;
     for told in translate(teller, plan).map_err(|e| e.to_string())? {
         let group = &fleet.groups[told.group.at()].name;
         for (name, assignment) in &told.endpoints {
-            let class = names::class(fleet, name).ok_or_else(|| format!("{name} is no class"))?;
+            let class = names::class(fleet, name).ok_or_else(|| format!("{name} is not a class"))?;
             if !fleet.permits_group(class, told.group) {
-                return Err(format!("{name} is told to {group}"));
+                return Err(format!("{name} is sent to {group}"));
             }
             let text = format!("{assignment:?}");
             for (address, region) in &places {
@@ -38,7 +38,7 @@ fn lawful_by(fleet: &Fleet, teller: &Fleet, plan: &Plan) -> Result<usize, String
             }
         }
     }
-    if addresses == 0 { Err("no address was found: the check reads nothing".to_owned()) } else { Ok(addresses) }
+    if addresses == 0 { Err("no address was found, so nothing was checked".to_owned()) } else { Ok(addresses) }
 }
 
 /// I8: no region above its safe utilisation by declared demand.
@@ -69,13 +69,13 @@ fn the_checks_see_what_is_wrong() {
     let eu =
         wrong.splits.iter_mut().find(|s| fleet.class_name(s.class) == "payroll/eu" && !s.weights.is_empty()).unwrap();
     eu.weights = vec![Weight { region: w.region("gcp/europe-west1"), share: Bps::FULL }];
-    lawful(&fleet, &wrong).expect("the translation keeps the law even where a plan does not");
+    lawful(&fleet, &wrong).expect("the translation enforces residency even if a plan does not");
     let mut lawless = (*fleet).clone();
     lawless.classes.iter_mut().for_each(|c| c.permitted = Permitted::Anywhere);
     assert!(lawful_by(&fleet, &lawless, &wrong).unwrap_err().contains("gcp/europe-west1"));
     let mut abroad = (*fleet).clone();
     abroad.groups.iter_mut().for_each(|g| g.jurisdiction = fleet.groups[0].jurisdiction);
-    assert!(lawful_by(&fleet, &abroad, &plan).is_ok(), "a group that no plan serves is told nothing");
+    assert!(lawful_by(&fleet, &abroad, &plan).is_ok(), "a group that no plan serves receives nothing");
     for s in &mut wrong.splits {
         s.weights.iter_mut().for_each(|x| x.region = w.region("gcp/europe-west1"));
     }

@@ -1,5 +1,5 @@
-//! Fuzz targets stand in a workspace of their own, whose first build takes longer than everything else that is checked. What they
-//! call is compiled with the rooms; here it is seen that each is nothing but such a call, is built, and has a corpus.
+//! Checks the fuzz targets without building them, since their separate workspace takes longer to build than all other
+//! checks. Each target must be a single call into a crate, be listed in the manifest, and have a corpus.
 
 use anyhow::{Context, Result};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ pub(super) fn check(root: &Path, breaches: &mut Vec<String>) -> Result<()> {
         let text = read(&fuzz.join("fuzz_targets").join(format!("{target}.rs")))?;
         let called = door(&text, &manifest).with_context(|| {
             format!(
-                "fuzz/fuzz_targets/{target}.rs is more than one call of a room's function: put the rest into the room"
+                "fuzz/fuzz_targets/{target}.rs must be a single call of a crate's function: move the rest into that crate"
             )
         });
         let found = called.and_then(|(file, function)| {
@@ -34,7 +34,7 @@ fn read(path: &Path) -> Result<String> {
     std::fs::read_to_string(path).with_context(|| path.display().to_string())
 }
 
-/// Names without their endings in a folder.
+/// The file stems in a directory.
 fn names(path: &Path) -> Result<BTreeSet<String>> {
     let all = std::fs::read_dir(path).with_context(|| path.display().to_string())?;
     let name = |entry: std::io::Result<std::fs::DirEntry>| {
@@ -52,20 +52,20 @@ fn compare(manifest: &toml::Table, targets: &BTreeSet<String>, corpora: &BTreeSe
         }
         if !corpora.contains(target) {
             breaches
-                .push(format!("fuzz target {target} has no fuzz/corpus/{target}: it begins with what must be taken"));
+                .push(format!("fuzz target {target} has no fuzz/corpus/{target}: seed it with valid inputs"));
         }
     }
     breaches.extend(corpora.difference(targets).map(|corpus| format!("fuzz/corpus/{corpus} belongs to no target")));
 }
 
-/// The file of the function that a target calls, seen from `fuzz`, and its name.
+/// The file (relative to `fuzz`) and name of the function that a target calls.
 fn door(text: &str, manifest: &toml::Table) -> Option<(String, String)> {
     let code: Vec<&str> = text.lines().filter(|l| !l.starts_with("//")).flat_map(str::split_whitespace).collect();
     let code = code.join(" ");
     let (module, call) = code.strip_prefix(BEGINS)?.strip_suffix(ENDS)?.split_once(CALLS)?;
     let (path, function) = call.rsplit_once("::").filter(|_| !call.contains(|c: char| !is_path(c)))?;
     if path == "corpus" {
-        // A file of the room's tests, which both take in.
+        // A file from the crate's tests, included by both.
         let file = module.strip_prefix("#[path = \"../")?.strip_suffix("\"] mod corpus; ")?;
         return Some((file.to_owned(), function.to_owned()));
     }

@@ -1,4 +1,4 @@
-//! Every error code of the catalogue has a page, and no page is left without a code.
+//! Checks that every error code has a page and every page has a code.
 
 use anyhow::{Context, Result};
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Sizes and left-overs in our own sources, read from the syntax.
+//! Checks our source files for size limits, missing headers and leftover macros.
 
 use anyhow::{Context, Result};
 use std::fs;
@@ -40,17 +40,17 @@ fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
 fn check_text(shown: &str, text: &str, breaches: &mut Vec<String>) {
     let lines = text.lines().count();
     if lines > FILE_LINES {
-        breaches.push(format!("{shown}: {lines} lines; {FILE_LINES} are the limit"));
+        breaches.push(format!("{shown}: {lines} lines; the limit is {FILE_LINES}"));
     }
     if !text.trim_start().starts_with("//!") {
-        breaches.push(format!("{shown}: no header that says what the file owns"));
+        breaches.push(format!("{shown}: no `//!` header describing the file"));
     }
     match syn::parse_file(text) {
         Ok(file) => {
             let mut visitor = Visitor { shown, breaches };
             visitor.visit_file(&file);
         }
-        Err(error) => breaches.push(format!("{shown}: is no Rust: {error}")),
+        Err(error) => breaches.push(format!("{shown}: not valid Rust: {error}")),
     }
 }
 
@@ -65,7 +65,7 @@ impl Visitor<'_> {
         let lines = to.saturating_sub(from) + 1;
         if lines > FUNCTION_LINES {
             self.breaches
-                .push(format!("{}:{from}: `{name}` has {lines} lines; {FUNCTION_LINES} are the limit", self.shown));
+                .push(format!("{}:{from}: `{name}` has {lines} lines; the limit is {FUNCTION_LINES}", self.shown));
         }
         for attribute in attributes {
             if attribute.path().is_ident("ignore") && !has_reason(&attribute.meta) {
@@ -75,7 +75,7 @@ impl Visitor<'_> {
     }
 }
 
-/// `ignore = "words"`; an empty text is no reason.
+/// Whether the attribute is `ignore = "reason"` with a non-empty reason.
 fn has_reason(meta: &syn::Meta) -> bool {
     let syn::Meta::NameValue(pair) = meta else { return false };
     let syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. }) = &pair.value else { return false };
@@ -99,7 +99,7 @@ impl<'ast> Visit<'ast> for Visitor<'_> {
     }
     fn visit_macro(&mut self, item: &'ast syn::Macro) {
         for banned in ["todo", "unimplemented", "dbg"] {
-            // By whatever path it is called: `std::todo!()` too.
+            // Match any path, so `std::todo!()` counts too.
             if item.path.segments.last().is_some_and(|s| s.ident == banned) {
                 self.breaches.push(format!("{}:{}: `{banned}!`", self.shown, item.span().start().line));
             }

@@ -89,7 +89,7 @@ fn class(doc: &Doc<PlacementSpec>, is_worker: bool, all: &Raw, fleet: &Fleet, si
     let (text, key) = match &doc.spec.class {
         Some(class) => (class, "spec.class"),
         None if is_worker => {
-            let fix = "name the class whose residency applies, as in `class: payroll/eu`";
+            let fix = "name the class whose residency applies, such as `class: payroll/eu`";
             sink.error(&doc.src, doc.name.line, "spec.class", "missing: a worker needs a class", fix);
             return None;
         }
@@ -120,7 +120,7 @@ fn server(doc: &Doc<PlacementSpec>, spec: &mut Spec) -> WorkloadRole {
             line,
             "spec.perPod",
             "missing or zero",
-            "state the load that one pod can take, as in `20 rps`",
+            "set the load that one pod can handle, such as `20 rps`",
         );
     }
     if target.service.is_none() {
@@ -173,7 +173,7 @@ fn permitted_clusters(
         let indexes: Vec<Option<usize>> =
             listed.value.iter().map(|name| table.at(name, &doc.src, "spec.clusters", sink)).collect();
         for (name, _) in listed.value.iter().zip(&indexes).filter(|(_, i)| i.is_some_and(|i| !permits(&i))) {
-            // Only a warning: an error would stand in the way of a narrowing.
+            // Only a warning, because an error would block narrowing a class.
             let what = format!(
                 "{} forbids the country of cluster `{}`, so it gets no pod",
                 fleet.class_name(class),

@@ -1,30 +1,31 @@
-//! How long good answers take, against what is usual there: for the kernel, counts and times, not verdicts.
+//! Learns the baseline latency of successful responses per client group, service and region, and compares current
+//! latency with it.
 //!
-//! Owns what is usual by client group, service and region, learned slowly. Refuses to judge before it has learned enough, and
-//! to keep reports: `window` does. What is usual is not persisted: a server that begins to decide learns anew.
+//! Baselines adapt slowly and are not used until enough windows were seen. They are not persisted, so a restarted
+//! server learns them again. The planner makes the verdicts.
 
 use std::collections::BTreeMap;
 use tidegate_domain::{Fleet, GroupIx, Millis, Mono, RegionIx, ServiceIx, Traffic};
 
-/// Windows that must have been learned before anything is judged.
+/// Windows needed before a baseline is used.
 const LEARNED_MIN: u64 = 6;
-/// A window's part of what is usual, at the least: one in so many.
+/// A window's weight in the baseline is at least one over this.
 const WEIGHT_MAX: u64 = 64;
-/// A window counts as so many times the usual and so much more at the most, in microseconds: what is slow for a moment is not
-/// learned at once.
+/// A window's mean is capped at this multiple of the baseline plus `PULL_FLOOR_US` microseconds, so that a brief
+/// slowdown is not learned at once.
 const PULL_TIMES: u64 = 2;
 const PULL_FLOOR_US: u64 = 10_000;
 
-/// Whose edges, which service, where.
+/// Client group, service and region.
 pub(crate) type Key = (GroupIx, ServiceIx, RegionIx);
-/// Good answers that were timed, and what they took together, in milliseconds.
+/// Number of timed successful responses, and their total latency in milliseconds.
 pub(crate) type Timed = (u64, u64);
 
-/// What is usual at one place.
+/// The baseline latency of one site.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Usual {
     us: u64,
-    /// Windows that were learned, counted up to the weight.
+    /// Windows learned, capped at the maximum weight.
     windows: u64,
 }
 
@@ -41,7 +42,7 @@ impl Usual {
     }
 }
 
-/// How slow a place or an endpoint is to one edge.
+/// The latency of a slow site or endpoint, as seen by one edge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slow {
     pub(crate) requests: u64,
@@ -49,13 +50,13 @@ pub(crate) struct Slow {
     pub(crate) usual: Millis,
 }
 
-/// In microseconds; none of too few.
+/// Mean latency in microseconds, or `None` with too few samples.
 fn mean_us((requests, millis): Timed) -> Option<u64> {
     let mean = u128::from(millis) * 1_000 / u128::from(requests.max(1));
     (requests >= Traffic::SAMPLES_MIN).then(|| u64::try_from(mean).unwrap_or(u64::MAX))
 }
 
-/// How slow a place is to an edge that timed this within the window, if it is, where `usual_us` is usual.
+/// Returns the slowness if these samples are slow compared with the baseline `usual_us`.
 pub(crate) fn slow(usual_us: Option<u64>, of: Timed) -> Option<Slow> {
     let (usual_us, (requests, took)) = (usual_us?, of);
     if !Traffic::is_slow(mean_us(of)?, usual_us) {
@@ -65,7 +66,7 @@ pub(crate) fn slow(usual_us: Option<u64>, of: Timed) -> Option<Slow> {
     Some(Slow { requests, took: Millis(took), usual: Millis(u64::try_from(usual).unwrap_or(u64::MAX)) })
 }
 
-/// By place and client group. Indexes are of the fleet that stands.
+/// Baselines by site and client group, indexed by the current fleet.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Times {
     usual: BTreeMap<Key, Usual>,
@@ -73,7 +74,7 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    /// Once per window there is something to learn.
+    /// Whether a window has passed since the last update.
     pub(crate) fn is_due(&self, now: Mono) -> bool {
         self.learned.is_none_or(|at| now >= at + Traffic::WINDOW)
     }
@@ -88,12 +89,12 @@ impl Times {
         }
     }
 
-    /// What good answers usually take there, in microseconds; none: not enough was learned.
+    /// The baseline in microseconds, or `None` if too few windows were learned.
     pub(crate) fn known(&self, key: Key) -> Option<u64> {
         self.usual.get(&key)?.known()
     }
 
-    /// Keeps what is usual at the places that a new fleet has too.
+    /// Keeps the baselines of the sites that still exist in the new fleet.
     pub(crate) fn turn(&mut self, old: &Fleet, new: &Fleet) {
         let mut kept = BTreeMap::new();
         for ((group, service, region), usual) in &self.usual {

@@ -1,4 +1,4 @@
-//! Times in, slowness out; the clock is given.
+//! Tests latency baselines against given samples and times.
 
 use super::*;
 
@@ -9,7 +9,7 @@ fn at(ms: u64) -> Mono {
     Mono(1_000_000_000_000) + Millis(ms)
 }
 
-/// Every window from `from` to `to`, in seconds, 200 answers took `ms` each; learned as the loop does.
+/// Learns as the controller does from `from` to `to` seconds, with 200 responses of `ms` each per window.
 fn seconds(times: &mut Times, from: u64, to: u64, ms: u64) {
     for s in from..to {
         if times.is_due(at(s * S)) {
@@ -24,7 +24,7 @@ fn usual(times: &Times) -> u64 {
 
 #[test]
 fn slow_is_three_times_the_usual_and_fifty_ms_more() {
-    // what is usual, what it takes now, whether that is slow
+    // (baseline, current latency, whether that is slow)
     let cases = [
         (20, 71, true),
         (20, 70, false),
@@ -47,14 +47,14 @@ fn slow_is_three_times_the_usual_and_fifty_ms_more() {
 #[test]
 fn few_answers_and_few_windows_say_nothing() {
     let mut times = Times::default();
-    // windows are learned at 0, 5, 10, 15, 20 s: one less than is asked for
+    // Windows are learned at 0, 5, 10, 15 and 20 s: one fewer than required.
     seconds(&mut times, 0, 25, 20);
     let later = |times: &Times, n: u64| slow(times.known(PLACE), (n, n * 900)).is_some();
     assert!(!later(&times, 20));
     seconds(&mut times, 25, 26, 20);
     assert!(later(&times, 20) && !later(&times, 19));
     times.learn(&BTreeMap::from([((PLACE.0, PLACE.1, RegionIx(3)), (19, 19))]), at(40 * S));
-    assert_eq!(times.usual.len(), 1, "nothing is learned of few");
+    assert_eq!(times.usual.len(), 1, "too few samples are not learned");
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn what_lasts_is_learned() {
     let mut times = Times::default();
     seconds(&mut times, 0, 400, 20);
     assert!(slow(times.known(PLACE), (20, 20 * 400)).is_some());
-    // Nobody blames it: the same everywhere, it may be. After a while that is what is usual.
+    // No health check fails, perhaps because everything is equally slow, so it eventually becomes the baseline.
     seconds(&mut times, 400, 460, 400);
     assert!((20..40).contains(&usual(&times)), "{}", usual(&times));
     assert!(slow(times.known(PLACE), (20, 20 * 400)).is_some());

@@ -1,13 +1,11 @@
-//! How the requests of one edge fare, and which edge should try a configuration first.
-//!
-//! Owns the sum over a report and the choice. Whether an edge fares worse is the kernel's to say.
+//! Sums an edge's request statistics and chooses the canary edge. The planner decides what counts as a regression.
 
 use crate::protocol::effect::{Denial, DenialKind};
 use crate::protocol::input::{ClassLoad, EdgeHere};
 use tidegate_domain::{Fleet, Mono};
 use tidegate_planner::trial::Fare;
 
-/// What a report says, of all classes together; what the edge shed has failed.
+/// Sums a report over all classes. Shed requests count as failed.
 pub(crate) fn fare(classes: &[ClassLoad]) -> Fare {
     let mut sum = Fare::default();
     let mut add = |issued: u64, failed: u64| {
@@ -18,26 +16,27 @@ pub(crate) fn fare(classes: &[ClassLoad]) -> Fare {
         add(class.dropped, class.dropped);
         class.places.iter().for_each(|place| add(place.issued.max(place.errors), place.errors));
     }
-    // They cover the same time.
+    // All classes cover the same interval.
     sum.over = classes.iter().map(|c| c.interval).max().unwrap_or_default();
     sum
 }
 
-/// How well an edge would do for a trial: the least is taken.
+/// Sort key of a canary candidate. The smallest wins.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Preference<'a> {
-    /// An edge without requests shows only that it takes the configuration.
+    /// An idle edge proves only that it accepts the configuration.
     idle: bool,
-    /// Changes that too few of its requests meet.
+    /// Number of changes that too few of its requests exercise.
     untried: usize,
-    /// What is wrong is taken back there without the store.
+    /// A local edge can be rolled back without the store.
     elsewhere: bool,
-    /// Fewer requests meet what may be wrong; where there are not enough anyway, more are better.
+    /// Prefer fewer requests, to limit exposure. Among idle edges prefer more.
     requests: i128,
     name: &'a str,
 }
 
-/// The edge that tries a configuration: `named`, or of those that leave the fewest changes `untried` the one whose trial costs least.
+/// Chooses the canary edge: `named`, or else the one with the least at risk among those that leave the fewest changes
+/// `untried`.
 pub(crate) fn choose<'a>(
     (old, new): (&Fleet, &Fleet),
     named: Option<&str>,
@@ -48,10 +47,10 @@ pub(crate) fn choose<'a>(
     let served = |fleet: &Fleet, group: &str| fleet.groups.iter().any(|g| g.name.as_str() == group);
     let able = edges.iter().filter(|e| served(old, &e.group) && served(new, &e.group));
     let able: Vec<&EdgeHere> = able.collect();
-    let lift = "`tidegate edges` shows who is connected and what each holds; --at-once gives it to all without a trial";
+    let lift = "`tidegate edges` shows the connected edges and their configuration; --at-once applies it to all without a canary";
     if let Some(named) = named {
         return able.iter().copied().find(|e| e.name == named).ok_or_else(|| {
-            let why = format!("edge `{named}` cannot try it: it is not connected, does not hold what stands, or its group is new or goes");
+            let why = format!("edge `{named}` cannot try it: it is not connected, is not on the current configuration, or its group is being added or removed");
             let names: Vec<&str> = able.iter().map(|e| e.name.as_str()).collect();
             let details = if names.is_empty() { Vec::new() } else { vec![format!("these can: {}", names.join(", "))] };
             Denial { details, ..Denial::new(DenialKind::NobodyTries, why, lift) }
@@ -70,12 +69,12 @@ pub(crate) fn choose<'a>(
         }
     };
     able.iter().copied().min_by_key(preference).ok_or_else(|| {
-        let why = "no edge can try it first: none is connected that holds what stands and whose group stays";
+        let why = "no edge can try it first: no connected edge is on the current configuration and in a group that stays";
         Denial::new(DenialKind::NobodyTries, why, lift)
     })
 }
 
-/// When the last word on the edge of a trial that has ended still speaks of the trial.
+/// The period after a canary ends during which its edge's reports still cover it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Aftermath {
     pub(crate) edge: String,

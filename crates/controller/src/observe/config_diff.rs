@@ -1,31 +1,32 @@
-//! Which requests meet what a configuration changes: a trial says nothing of a change that no request of its edge meets.
+//! Finds the requests that a configuration change affects. A canary proves nothing about a change that none of its
+//! requests exercise.
 //!
-//! Owns the comparison of two fleets by name. Leaves out what only moves weight between places that serve already (prices,
-//! capacities, rules, the policy) and what only probers use.
+//! Compares two fleets by name. Ignores settings that only shift weight between sites already serving (prices,
+//! capacities, rules, the policy) and settings that only probers use.
 
 use crate::observe::sample::Site;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Class, ClassIx, Fleet, Service};
 
-/// Some of an edge's requests, by the indexes of the fleet that stands.
+/// A subset of an edge's requests, indexed by the current fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requests {
-    /// Those of one class.
+    /// Requests of one class.
     Of(ClassIx),
-    /// Those that go to one service in one region.
+    /// Requests to one service in one region.
     To(Site),
 }
 
-/// One thing that changes.
+/// One changed item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Changed {
-    /// `class payroll/eu`.
+    /// For example `class payroll/eu`.
     pub(crate) what: String,
-    /// None: it is new, and has had no request yet.
+    /// `None` if the item is new and has received no requests yet.
     pub(crate) met_by: Option<Requests>,
 }
 
-/// The classes that are matched, permitted or routed differently, and the places with an address that is new.
+/// Returns the classes that are matched, permitted or routed differently, and the sites with a new address.
 pub(crate) fn between(old: &Fleet, new: &Fleet) -> Vec<Changed> {
     let (before, after) = (classes(old), classes(new));
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
@@ -51,7 +52,7 @@ fn classes(fleet: &Fleet) -> BTreeMap<String, ClassIx> {
     (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect()
 }
 
-/// All that decides whether a request of the class is taken, and how it is passed on.
+/// The settings that determine whether a request of the class is accepted and how it is forwarded.
 fn handling(fleet: &Fleet, class: ClassIx) -> impl PartialEq {
     let Class { service, permitted, matched_by, client_can_set, .. } = &fleet.classes[class.at()];
     let Service { listener, domains, routes, unmatched, .. } = &fleet.services[service.at()];
@@ -61,7 +62,7 @@ fn handling(fleet: &Fleet, class: ClassIx) -> impl PartialEq {
 /// Hosts and ports.
 type Addresses<'a> = BTreeSet<(&'a str, u16)>;
 
-/// By `payroll in aws/us-east-1`.
+/// Keyed by names such as `payroll in aws/us-east-1`.
 fn places(fleet: &Fleet) -> BTreeMap<String, (Site, Addresses<'_>)> {
     let mut all = BTreeMap::new();
     for e in &fleet.endpoints {

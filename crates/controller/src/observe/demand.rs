@@ -1,45 +1,45 @@
-//! Demand as the edges measure it: the rate of each class at each client group, from their load reports.
+//! Measures demand from the edges' load reports: the request rate of each class at each client group.
 //!
-//! Owns the window and the levels that the planner is told. Refuses to follow every ripple: a level stands above what was
-//! declared by a margin or not at all, rises at once, falls late, and moves in steps. Numbers and why: decision 0030.
+//! The level given to the planner is smoothed. It applies only when it exceeds declared demand by a margin, rises
+//! immediately, falls after a delay, and moves in steps.
 
 use crate::observe::names::Names;
 use crate::protocol::input::ClassLoad;
 use std::collections::BTreeMap;
 use tidegate_domain::{ClassIx, Fleet, GroupIx, MilliRps, Millis, Mono};
 
-/// Counts are gathered by this much time.
+/// Width of a bucket.
 const BUCKET_MS: u64 = 1_000;
-/// Buckets of the window over which a rate is taken.
+/// Number of buckets that a rate is averaged over.
 const WINDOW: u64 = 10;
-/// The newest buckets are not full yet: edges report each second, of the second before.
+/// Number of newest buckets that are still incomplete. Edges report each second on the previous second.
 const LATE: u64 = 2;
-/// A level falls when nothing in this time would have asked for it.
+/// A level falls only after demand has stayed below it for this long.
 const HELD: Millis = Millis(10_000);
-/// Pairs of class and group that are measured at most.
+/// Maximum (class, group) pairs measured.
 const PAIRS_MAX: usize = 20_000;
-/// Less than this above the declaration is no news, in thousandths of a request per second.
+/// Minimum excess over declared demand that counts, in thousandths of a request per second.
 const FLOOR: u64 = 1_000;
 
 /// Counts of one pair, by bucket.
 #[derive(Debug, Clone, Default)]
 struct Pair {
     buckets: BTreeMap<u64, u64>,
-    /// What the planner is told; none while the declaration stands.
+    /// The level given to the planner. `None` while declared demand applies.
     level: Option<u64>,
-    /// The largest rate since the level was last justified, and since when it is not.
+    /// When the rate dropped below the level, and the highest rate since then.
     lower: Option<(Mono, u64)>,
 }
 
-/// By class and group. Indexes are of the fleet that stands.
+/// Measured demand by class and group, indexed by the current fleet.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Demand {
     pairs: BTreeMap<(ClassIx, GroupIx), Pair>,
 }
 
 impl Demand {
-    /// Counts one edge's report. What it issued and saw fail was not served, or was tried again: it is left out, or an
-    /// outage would look like more demand. What was shed is demand.
+    /// Counts one edge's report. Failed requests are excluded, because retries would make an outage look like extra
+    /// demand. Shed requests count as demand.
     pub(crate) fn take(&mut self, names: &Names, group: &str, classes: &[ClassLoad], now: Mono) {
         let Some(group) = names.group(group) else { return };
         for of in classes {
@@ -53,7 +53,7 @@ impl Demand {
         }
     }
 
-    /// Takes the rates of this moment.
+    /// Updates the levels from the current rates.
     pub(crate) fn settle(&mut self, fleet: &Fleet, now: Mono) {
         for ((class, group), pair) in &mut self.pairs {
             pair.settle(fleet.demand(*class, *group).0, now);
@@ -61,7 +61,7 @@ impl Demand {
         self.pairs.retain(|_, p| p.level.is_some() || !p.buckets.is_empty());
     }
 
-    /// A new fleet, which may have other indexes: where it declares something else, measuring starts anew.
+    /// Reindexes for a new fleet. Measurement restarts where declared demand changed.
     pub(crate) fn turn(&mut self, old: &Fleet, new: &Fleet) {
         let names = Names::of(new);
         let moved = |((class, group), pair): ((ClassIx, GroupIx), Pair)| {
@@ -71,7 +71,7 @@ impl Demand {
         self.pairs = std::mem::take(&mut self.pairs).into_iter().filter_map(moved).collect();
     }
 
-    /// What the planner is told, in the fleet's order.
+    /// Returns the levels for the planner, in fleet order.
     pub(crate) fn measured(&self) -> Vec<(ClassIx, GroupIx, MilliRps)> {
         let level =
             |((class, group), pair): (&(ClassIx, GroupIx), &Pair)| Some((*class, *group, MilliRps(pair.level?)));
@@ -89,7 +89,7 @@ impl Pair {
         let from = begin.max(end.saturating_sub(longest));
         for bucket in from / BUCKET_MS..=end / BUCKET_MS {
             let (a, b) = (begin.max(bucket * BUCKET_MS), end.min((bucket + 1) * BUCKET_MS));
-            // Parts of thousandths, so that nothing is lost by rounding.
+            // Count in thousandths to avoid rounding losses.
             let part = u128::from(count) * 1_000 * u128::from(b.saturating_sub(a)) / u128::from(length);
             let sum = self.buckets.entry(bucket).or_default();
             *sum = sum.saturating_add(u64::try_from(part).unwrap_or(u64::MAX));
@@ -128,7 +128,7 @@ impl Pair {
     }
 }
 
-/// The next of sixteen steps to an octave.
+/// Rounds up to a scale with sixteen steps per doubling.
 fn step_up(rate: u64) -> u64 {
     let unit = 1_u64 << rate.max(1).ilog2().saturating_sub(4);
     rate.checked_next_multiple_of(unit).unwrap_or(rate)

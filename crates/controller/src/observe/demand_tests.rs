@@ -1,4 +1,4 @@
-//! Counts in, levels out; time is given.
+//! Tests demand levels against given counts and times.
 
 use super::*;
 use crate::protocol::input::PlaceLoad;
@@ -20,7 +20,7 @@ fn levels(per_second: impl IntoIterator<Item = u64>) -> Vec<u64> {
     let (fleet, mut demand) = (fleet(), Demand::default());
     let names = Names::of(&fleet);
     let told = per_second.into_iter().zip(100_u64..).map(|(count, second)| {
-        // Reports come at no full second.
+        // Reports do not arrive on whole seconds.
         let now = Mono(second * S + 337_000_000);
         demand.take(&names, "edge-de", &[load("payroll/eu", count, 0, 0)], now);
         demand.settle(&fleet, now);
@@ -33,7 +33,7 @@ fn levels(per_second: impl IntoIterator<Item = u64>) -> Vec<u64> {
 fn what_was_declared_and_a_little_more_is_no_news() {
     assert!(levels([100; 40]).iter().all(|l| *l == 0), "11 % above");
     let far = levels([180; 40]);
-    assert_eq!(far[..4], [0; 4], "one window, not one second");
+    assert_eq!(far[..4], [0; 4], "the level follows a whole window, not one second");
     assert_eq!((far[15], far[39]), (180_224, 180_224));
 }
 
@@ -52,7 +52,7 @@ fn it_rises_at_once_falls_late_and_ends_with_the_reports() {
         levels(std::iter::repeat_n(180, 30).chain(std::iter::repeat_n(360, 20)).chain(std::iter::repeat_n(0, 40)));
     assert!(told[43] >= 360_000, "{told:?}");
     assert_eq!(told[51], told[49], "held at first");
-    assert_eq!(told[89], 0, "stale: what was declared stands");
+    assert_eq!(told[89], 0, "without reports, declared demand applies");
 }
 
 #[test]

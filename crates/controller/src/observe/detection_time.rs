@@ -1,7 +1,7 @@
-//! How long a finding took: from the moment when enough agreed for somebody to look into it, to the finding that stands.
+//! Measures detection latency: from when enough observers first agreed on a failure until the verdict.
 //!
-//! Owns that memory, for metrics alone. Refuses to be asked by any decision, and to count who may not vote: a vantage that died
-//! with an accusation on its lips says nothing of the next outage.
+//! Used only for metrics, never for decisions. Ineligible vantages are ignored, because the last report of a dead
+//! prober says nothing about the next outage.
 
 use crate::protocol::effect::Detected;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,30 +11,30 @@ use tidegate_domain::{
 };
 use tidegate_planner::health::{REGION_DOWN_PERCENT, assigned, near, not_eligible};
 
-/// Since when a vantage accuses a target, fit to vote in each of its reports from then on.
+/// When a vantage began reporting a target as unhealthy, having been eligible to vote ever since.
 #[derive(Debug, Clone, Copy)]
 struct Accusation {
-    /// Of being anything but well.
+    /// First report of any unhealthy state.
     ill: Mono,
-    /// Of failing.
+    /// First report of failing.
     failing: Option<Mono>,
 }
 
 /// A service in a region, or one endpoint of it.
 type Part = (ServiceIx, RegionIx, Option<EndpointIx>);
 
-/// Who accuses what, and since when.
+/// When each observer first reported each failure.
 #[derive(Debug, Default)]
 pub(crate) struct Accusers {
     /// By vantage, by target index.
     vantages: Vec<BTreeMap<usize, Accusation>>,
-    /// Since when two edges at least find it slow, erring or failing.
+    /// When at least two edges first saw the site as slow, returning errors or failing.
     edges: BTreeMap<Part, Mono>,
 }
 
 impl Accusers {
-    /// One vantage's report takes the place of the one before. What it said before it fell silent, started again or could not vote
-    /// is no part of what it says now.
+    /// Replaces a vantage's previous report. Its history is reset if it fell silent, restarted or was ineligible to
+    /// vote.
     pub(crate) fn take(&mut self, fleet: &Fleet, before: Option<&VantageReport>, new: &VantageReport) {
         if self.vantages.len() <= new.vantage.at() {
             self.vantages.resize_with(new.vantage.at() + 1, BTreeMap::new);
@@ -56,13 +56,13 @@ impl Accusers {
         }
     }
 
-    /// Counts anew, for another fleet: what is accused is so since these reports arrived.
+    /// Starts over for a new fleet, dating each failure from the arrival of these reports.
     pub(crate) fn turn(&mut self, fleet: &Fleet, reports: &[Option<VantageReport>]) {
         *self = Self::default();
         reports.iter().flatten().for_each(|r| self.take(fleet, None, r));
     }
 
-    /// What the edges measured, as a cycle reads it.
+    /// Records the edge measurements in a cycle's view.
     pub(crate) fn look(&mut self, view: &View, now: Mono) {
         let mut against: BTreeMap<Part, u32> = BTreeMap::new();
         let places = view.traffic.iter().map(|t| (None, t));
@@ -77,12 +77,12 @@ impl Accusers {
         }
     }
 
-    /// Since when the vantage accuses the endpoint.
+    /// When the vantage began reporting the endpoint as unhealthy.
     fn of_endpoint(&self, vantage: VantageIx, endpoint: usize, health: Health) -> Option<Mono> {
         let stands = self.vantages.get(vantage.at())?.get(&endpoint)?;
         if health == Health::Down { stands.failing } else { Some(stands.ill) }
     }
-    /// Since when it accuses so many endpoints of the region that this would fall by them.
+    /// When the vantage began reporting enough unhealthy endpoints to fail the region.
     fn of_region(&self, fleet: &Fleet, vantage: VantageIx, region: RegionIx, health: Health) -> Option<Mono> {
         let own = || fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region == region);
         let mut since: Vec<Mono> = own().filter_map(|(at, _)| self.of_endpoint(vantage, at, health)).collect();
@@ -90,14 +90,15 @@ impl Accusers {
         let enough = (own().count() as u64 * REGION_DOWN_PERCENT).div_ceil(100);
         since.get(usize::try_from(enough).ok()?.checked_sub(1)?).copied()
     }
-    /// Since when it accuses what a verdict is about.
+    /// When the vantage began reporting a verdict's subject as unhealthy.
     fn of(&self, fleet: &Fleet, vantage: VantageIx, accused: Accused, health: Health) -> Option<Mono> {
         match accused {
             Accused::Endpoint(e) => self.of_endpoint(vantage, e.at(), health),
             Accused::Region(r) => self.of_region(fleet, vantage, r, health),
             Accused::Provider(p) => {
                 let bears = |r: &RegionIx| fleet.endpoints.iter().any(|e| e.region == *r);
-                // In a large fleet a vantage probes some of them, often one, and speaks of the provider by these.
+                // In a large fleet a vantage probes only some regions, often one, and reports on the provider from
+                // those.
                 let probes = |r: &RegionIx| assigned(fleet, *r).contains(&vantage);
                 let regions = (0..fleet.regions.len()).map(RegionIx::from).filter(|r| fleet.provider_of(*r) == p);
                 let regions: Vec<RegionIx> = regions.filter(bears).filter(probes).collect();
@@ -107,7 +108,7 @@ impl Accusers {
         }
     }
 
-    /// Since when vantages of two providers have agreed on a verdict.
+    /// When vantages in two providers first agreed on the verdict.
     fn agreed(&self, fleet: &Fleet, verdict: &Verdict) -> Option<Mono> {
         let agrees = |kind: VoteKind| kind == VoteKind::Down || (verdict.health == Health::Degraded && kind.is_gray());
         let mut first: BTreeMap<ProviderIx, Mono> = BTreeMap::new();
@@ -119,7 +120,7 @@ impl Accusers {
         nth(first.into_values().collect(), 2)
     }
 
-    /// Since when two vantages of that side have not reached the region.
+    /// When two vantages on that side first failed to reach the region.
     fn not_reached(&self, fleet: &Fleet, from: PathFrom, to: RegionIx) -> Option<Mono> {
         let side = |v: &VantageIx| match from {
             PathFrom::Group(g) => near(fleet, g).contains(v),
@@ -129,7 +130,7 @@ impl Accusers {
         nth(all.filter_map(|v| self.of_region(fleet, v, to, Health::Down)).collect(), 2)
     }
 
-    /// For the metrics: how long it took to call down or gray what had lived. `from`: what stood before.
+    /// Emits the detection latency when a live subject becomes down or gray. `from` is its previous health.
     pub(crate) fn note_detected(
         &self,
         lived: &mut BTreeSet<Accused>,
@@ -139,7 +140,7 @@ impl Accusers {
         state: &State,
     ) -> Option<Detected> {
         let accused = verdict.accused;
-        // What comes back from Unknown as it was is found no second time.
+        // Returning from Unknown to the same state is not a new detection.
         let new = match verdict.health {
             Health::Down => lived.remove(&accused),
             Health::Degraded => {
@@ -157,7 +158,7 @@ impl Accusers {
         Some(Detected { kind: accused.kind(), found, by: "probers", after })
     }
 
-    /// The same of what is no verdict of the electorate: what the edges find, and paths.
+    /// Emits the detection latency of findings other than prober verdicts: edge findings and paths.
     pub(crate) fn note_found(&self, fleet: &Fleet, previous: &State, state: &State) -> Vec<Detected> {
         let mut found = Vec::new();
         let mut blamed = |kind: &'static str, b: &Blame, endpoint: Option<EndpointIx>, before: Option<&Blame>| {
@@ -185,7 +186,7 @@ impl Accusers {
     }
 }
 
-/// The moment at which the `n`-th began; counted from 1.
+/// Returns the `n`-th earliest time, counting from 1.
 fn nth(mut since: Vec<Mono>, n: usize) -> Option<Mono> {
     since.sort_unstable();
     since.get(n.checked_sub(1)?).copied()
@@ -200,7 +201,7 @@ fn word(health: Health) -> Option<&'static str> {
     }
 }
 
-/// Whether the edges find it so, and no quorum of probers.
+/// Whether the verdict comes from the edges and not from a quorum of probers.
 fn is_by_edges(fleet: &Fleet, verdict: &Verdict, state: &State) -> bool {
     let here = |b: &Blame| match verdict.accused {
         Accused::Endpoint(e) => fleet.endpoints[e.at()].region == b.region,

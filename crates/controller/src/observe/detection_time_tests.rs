@@ -1,4 +1,4 @@
-//! Who counts, and from when, without a controller around it.
+//! Unit tests of which vantages count towards detection latency, and from when.
 
 use super::Accusers;
 use tidegate_domain::*;
@@ -67,7 +67,7 @@ impl Heard {
     fn of(fleet: Fleet) -> Self {
         Self { newest: vec![None; fleet.vantages.len()], fleet, accusers: Accusers::default() }
     }
-    /// What a vantage says, in a start of its process.
+    /// Applies a vantage's report for the given incarnation.
     fn says(
         &mut self,
         vantage: u16,
@@ -91,7 +91,7 @@ impl Heard {
         self.accusers.take(&self.fleet, slot.as_ref(), &new);
         *slot = Some(new);
     }
-    /// Since when two providers' vantages agree that it is Down, if these vote so.
+    /// When vantages in two providers first agreed on Down, given these voters.
     fn agreed(&self, accused: Accused, voters: &[u16]) -> Option<Mono> {
         let vote = |v: &u16| Vote { vantage: VantageIx(*v), kind: VoteKind::Down, age: None };
         let n = u16::try_from(voters.len()).unwrap();
@@ -123,8 +123,8 @@ fn it_counts_from_the_second_provider_on() {
     h.says(0, 2_000, FIT, BAD);
     h.says(2, 2_100, FIT, BAD);
     assert_eq!(h.agreed(ONE, &[0, 1, 2]), Some(at(1_500)));
-    assert_eq!(h.agreed(ONE, &[0, 2]), Some(at(2_100)), "who may not vote does not count");
-    // One took it back for a moment.
+    assert_eq!(h.agreed(ONE, &[0, 2]), Some(at(2_100)), "a vantage that does not vote does not count");
+    // One vantage briefly reports the target healthy.
     h.says(1, 2_500, FIT, GOOD);
     h.says(1, 3_000, FIT, BAD);
     assert_eq!(h.agreed(ONE, &[0, 1, 2]), Some(at(2_100)));
@@ -132,11 +132,11 @@ fn it_counts_from_the_second_provider_on() {
 
 #[test]
 fn what_was_said_before_a_silence_a_start_or_a_doubt_is_forgotten() {
-    let again = [("a silence", 60_000, FIT), ("another start", 2_000, (2, false)), ("a doubt", 3_000, FIT)];
+    let again = [("a silence", 60_000, FIT), ("another start", 2_000, (2, false)), ("poor local health", 3_000, FIT)];
     for (what, ms, then) in again {
         let mut h = Heard::new();
         h.says(0, 1_000, FIT, BAD);
-        if what == "a doubt" {
+        if what == "poor local health" {
             h.says(0, 2_000, (1, true), BAD);
         }
         h.says(0, ms, then, BAD);
@@ -160,7 +160,7 @@ fn a_region_is_accused_when_enough_of_it_is() {
     }
 }
 
-/// Of a large fleet most probe one region of a provider: what they find there is their word on it.
+/// In a large fleet most vantages probe one region of a provider, and that result is their vote on the provider.
 #[test]
 fn who_probes_one_region_of_a_provider_accuses_it_by_that() {
     let fleet = large();

@@ -1,7 +1,7 @@
-//! What feeds have said, the books, and when they are weighed next.
+//! Feed readings, cost state, and the schedule of cost evaluations.
 //!
-//! Every server keeps its own, whether it drives or not: who takes over has the regret of the last days. Owns names and times;
-//! what is believed and what pays is the kernel's.
+//! Followers maintain this state too, so a new leader has the regret of the last few days. This module resolves names
+//! and tracks time. The planner decides which readings to accept and which moves pay off.
 
 use crate::observe::names::Names;
 use crate::observe::solver::solve;
@@ -15,33 +15,34 @@ use tidegate_domain::{
 use tidegate_planner::weigh;
 use tidegate_planner::weigh::{Problem, Proposal, Scene};
 
-/// No notice and no demand counts for longer: by then the probes and the edges know better.
+/// Maximum lifetime of an eviction notice or demand reading. After that, probes and edges are more accurate.
 const FRESH_MAX: Millis = Millis::HOUR;
-/// Linear programs of one weighing at most: a safety move that comes meanwhile waits for them. More take turns.
+/// Maximum linear programs solved per evaluation, because a safety move has to wait for them. Any excess is solved
+/// round-robin.
 const PROGRAMS_MAX: usize = 1_000;
 
-/// The market as this server knows it, by the indexes of the fleet that stands.
+/// This server's market data and cost state, indexed by the current fleet.
 #[derive(Debug, Clone, Default)]
 pub struct Economy {
-    /// By region; may be shorter.
+    /// Indexed by region. May be shorter than the list of regions.
     pub quotes: Vec<Quote>,
-    /// The memory of weighing.
+    /// State carried between cost evaluations.
     pub books: Arc<Books>,
-    /// The last rulings, and who is evicted.
+    /// The latest cost decisions and the evicted endpoints.
     pub weighed: Weighed,
     /// The hourly cost of an instance in the regions whose prices were fresh at the last tick.
     pub instance_prices: Vec<(RegionIx, PicoDollars)>,
-    /// Until when each endpoint, or host, is under a notice.
+    /// Expiry of the eviction notice for each endpoint or host.
     pub notices: BTreeMap<String, Wall>,
-    /// Readings that were believed.
+    /// Number of accepted readings.
     pub believed: u64,
-    /// Those that were not.
+    /// Number of rejected readings, by reason.
     pub unbelieved: BTreeMap<Unbelieved, u64>,
-    /// Weighings since the start.
+    /// Cost evaluations since startup.
     pub weighings: u64,
-    /// Demand that was read, and until when it counts.
+    /// Demand readings from feeds, with their expiry.
     demand: BTreeMap<(ClassIx, GroupIx), (MilliRps, Wall)>,
-    /// The last problems, and the answers to those that have one.
+    /// The latest problems and the solutions of those that have one.
     solved: Arc<(Vec<Problem>, Vec<Proposal>)>,
     pub(crate) next: Mono,
 }
@@ -62,13 +63,13 @@ impl Economy {
                 let meant = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
                 fleet.endpoints.iter().find(meant).ok_or(Unbelieved::Unknown)?;
                 let until = self.notices.entry(endpoint.clone()).or_insert(now);
-                // An older notice shortens none; one that lasts no time is a withdrawal.
+                // An older notice never shortens a newer one. A notice of zero duration is a withdrawal.
                 *until = if reading.fresh_until == reading.at { now } else { fresh_until.max(*until) };
                 self.weighed.evicted = self.evicted(fleet);
             }
             Fact::Demand { class, group, load } => {
                 let key = names.class(class).zip(names.group(group.as_str())).ok_or(Unbelieved::Unknown)?;
-                // A wrong query would shed everybody. A true flood of that size is measured by the edges too.
+                // A wrong query would shed all traffic. A real surge of that size is also measured by the edges.
                 let permitted =
                     fleet.regions.iter().filter(|r| fleet.classes[key.0.at()].permitted.holds(r.jurisdiction));
                 if u128::from(load.0) > permitted.map(|r| u128::from(r.safe_utilisation.of(r.capacity.0))).sum() {
@@ -86,7 +87,7 @@ impl Economy {
         all.map(|(at, _)| at.into()).collect()
     }
 
-    /// What the edges measure, and what was read beside it.
+    /// Merges demand measured by the edges with demand read from feeds.
     pub(crate) fn with_demand(
         &self,
         mut all: Vec<(ClassIx, GroupIx, MilliRps)>,
@@ -98,7 +99,7 @@ impl Economy {
         all
     }
 
-    /// One tick; the scene's quotes are taken from here.
+    /// Runs one cost evaluation, replacing the scene's quotes with the ones stored here.
     pub(crate) fn weigh(&mut self, scene: Scene, tick: Millis) {
         let (asked, answers) = &*self.solved;
         let scene = Scene { quotes: &self.quotes, ..scene };
@@ -118,7 +119,7 @@ impl Economy {
         self.weighings += 1;
     }
 
-    /// The same under another fleet or policy. Rulings end: they are made anew under the new law.
+    /// Reindexes for a new fleet or policy. Cost decisions are dropped and recomputed under the new rules.
     pub(crate) fn turned(&self, old: &Fleet, new: &Fleet) -> Self {
         let method = |f: &Fleet| f.economics.as_ref().map(|e| e.carbon_method);
         let quote = |name| old.region(name).and_then(|r| self.quotes.get(r.at())).copied().unwrap_or_default();
@@ -140,7 +141,7 @@ impl Economy {
 
     /// Runs the evaluation that was due at `due`, and schedules the next.
     pub(crate) fn tick(&mut self, scene: Scene, due: Mono, tick: Millis, now: Now) {
-        // Ticks that were slept through are not booked: nobody saw their prices.
+        // Missed ticks are skipped, because their prices were never observed.
         self.next = if self.weighings > 0 && due + tick > now.mono { due + tick } else { now.mono + tick };
         self.weigh(scene, tick);
     }

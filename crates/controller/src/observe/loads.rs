@@ -1,11 +1,9 @@
-//! What edges say of their load: the newest report of each, and when a drained place is empty.
+//! Tracks each edge's latest load report and determines when a drained location is empty. Makes no routing decisions.
 //!
-//! Owns the reading of reports and the phase of a drain after its weights are zero. Refuses to decide about traffic.
-//!
-//! An edge reports a place for as long as its assignment lists it, and every permitted place with an endpoint is listed
-//! (a drained one as DRAINING): what is in its newest report is all there is. What was open at the last sight of a place
-//! that left the assignment (its endpoints went out one by one, or it is permitted no longer), and that the edge does
-//! not report any more, can only be waited for: until the longest route timeout, or the grace where a route has none.
+//! An edge reports a region as long as its assignment lists it. Every permitted region with an endpoint is listed (a
+//! drained one as DRAINING), so the latest report is complete. If a region leaves the assignment, because its endpoints
+//! were ejected or it is no longer permitted, its open requests become invisible. The drain then waits for the longest
+//! route timeout, or for the grace period if a route has no timeout.
 
 use crate::observe::names::Names;
 use crate::protocol::input::{ClassLoad, LoadIn};
@@ -15,13 +13,13 @@ use tidegate_domain::{
     Bps, ClassIx, Drain, EndpointIx, Fleet, GroupIx, Millis, Mono, Plan, PodView, RegionIx, Scope, ServiceIx, Serving,
 };
 
-/// An edge whose newest report is older does not report (it is asked for one every second).
+/// An edge whose latest report is older counts as silent. Reports are requested every second.
 const FRESH: Millis = Millis(5_000);
-/// Edges that say nothing are forgotten after so long.
+/// Silent edges are forgotten after this long.
 const KEPT: Millis = Millis(3_600_000);
 /// An edge that has lost its servers routes by its last weights: what it sent last counts as in use for this long.
 const LAST_USE: Millis = Millis(600_000);
-/// Edges remembered at the most, with or without a stream.
+/// Maximum edges tracked, with or without a stream.
 const EDGES_MAX: usize = 20_000;
 
 /// Class and region by name.
@@ -34,7 +32,7 @@ struct Row {
     open: u64,
 }
 
-/// What was there when an edge stopped listing the place.
+/// Requests that were open when an edge stopped listing the region.
 #[derive(Debug, Clone, Copy)]
 struct Left {
     open: u64,
@@ -43,16 +41,16 @@ struct Left {
 
 #[derive(Debug, Clone, Default)]
 struct Edge {
-    /// The process of another server that it reports to; none: this one.
+    /// The server process that the edge reports to. `None` means this one.
     server: Option<Arc<str>>,
-    /// The newest stream: its number rises with every stream of that process.
+    /// The newest stream's number, which increases per server process.
     stream: u64,
     /// Its client group; empty before its first report.
     group: String,
-    /// Since when that counts.
+    /// When that stream was opened.
     opened: Mono,
     open: bool,
-    /// Last sign of life.
+    /// Time of the last message.
     heard: Mono,
     at: Option<Mono>,
     rows: BTreeMap<Place, Row>,
@@ -60,8 +58,8 @@ struct Edge {
 }
 
 impl Edge {
-    /// Whether a word is of the newest stream. Between servers that is the one that was opened last; where its opening was lost,
-    /// the one that speaks on when the other has ended or fallen silent.
+    /// Whether a message belongs to the edge's newest stream. Across servers, that is the stream opened last. If its
+    /// opening was missed, it is the one still reporting after the other has ended or fallen silent.
     fn is_newest(&self, server: Option<&Arc<str>>, stream: u64, load: &LoadIn, at: Mono) -> bool {
         if self.server.as_ref() == server {
             return stream >= self.stream;
@@ -79,7 +77,7 @@ impl Edge {
 
     fn take(&mut self, rows: BTreeMap<Place, Row>, listed: &dyn Fn(&Place) -> bool, now: Mono) {
         for (place, row) in std::mem::take(&mut self.rows) {
-            // A place that is listed and not reported is idle; one that is not listed cannot be seen any more.
+            // A listed region without a report is idle. An unlisted one can no longer be observed.
             if !rows.contains_key(&place) && !listed(&place) && (row.open > 0 || row.issued > 0) {
                 self.left.insert(place, Left { open: row.open, at: now });
             }
@@ -90,7 +88,7 @@ impl Edge {
     }
 }
 
-/// The published plan by name: which places each group's edges list.
+/// The regions that each group's edges list under the published plan, by name.
 #[derive(Debug, Default)]
 struct Listed {
     classes: BTreeSet<String>,
@@ -98,34 +96,35 @@ struct Listed {
     by_group: BTreeMap<String, BTreeSet<Place>>,
 }
 
-/// Newest load of every edge, and the moments at which drained places were left. Readers get a copy: edges are shared.
+/// The latest load of every edge, and when each drained location lost its traffic. Cheap to clone for readers, because
+/// edges are shared.
 #[derive(Debug, Clone, Default)]
 pub struct Loads {
     edges: BTreeMap<Arc<str>, Arc<Edge>>,
     listed: Arc<Listed>,
-    /// By drain: all edges had acknowledged a plan without weight there. After a restart counted anew.
+    /// When all edges acknowledged a plan with no weight in the location, by drain id. Reset by a restart.
     emptied: BTreeMap<u64, Mono>,
 }
 
-/// The load of one place.
+/// The load of one location.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Seen {
     /// New requests per second in thousandths.
     milli_rps: u64,
-    /// Unfinished requests and streams that are reported.
+    /// Reported in-flight requests and streams.
     open: u64,
-    /// Edges that no longer list the place: name, open at the last sight, when.
+    /// Edges that no longer list the location: name, requests open when last seen, and that time.
     left: Vec<(String, u64, Mono)>,
-    /// Edges that report.
+    /// Number of reporting edges.
     reporting: usize,
-    /// Connected edges that do not.
+    /// Connected edges that are not reporting.
     silent: Vec<String>,
-    /// Edges that report, but not yet since the place was left.
+    /// Reporting edges whose latest report predates the removal of the weight.
     before: Vec<String>,
 }
 
 impl Loads {
-    /// Before a plan is published: what edges will list.
+    /// Records the regions that edges will list. Call before publishing a plan.
     pub(crate) fn set(&mut self, fleet: &Fleet, plan: &Plan) {
         let mut listed = Listed {
             classes: (0..fleet.classes.len()).map(|c| fleet.class_name(c.into())).collect(),
@@ -148,8 +147,8 @@ impl Loads {
         self.listed = Arc::new(listed);
     }
 
-    /// Notes the drains that are left by all edges, forgets those that do not stand or are carried again; and edges that
-    /// have long gone.
+    /// Records the drains that all edges have applied. Forgets drains that ended or have weight again, and long-silent
+    /// edges.
     pub(crate) fn note(&mut self, drains: &[(u64, bool)], acked: bool, now: Mono) {
         self.emptied.retain(|id, _| drains.contains(&(*id, true)));
         if acked {
@@ -160,7 +159,7 @@ impl Loads {
         self.edges.retain(|_, e| now.since(e.heard) < KEPT);
     }
 
-    /// Whether [`Self::note`] would change anything.
+    /// Whether [`Self::note`] would change nothing.
     pub(crate) fn noted(&self, drains: &[(u64, bool)], acked: bool, now: Mono) -> bool {
         let same = |(id, empty): &(u64, bool)| {
             self.emptied.contains_key(id) == (*empty && (acked || self.emptied.contains_key(id)))
@@ -170,12 +169,12 @@ impl Loads {
             && self.edges.values().all(|e| now.since(e.heard) < KEPT)
     }
 
-    /// When the drain's place was left by all edges.
+    /// When all edges had stopped routing to the drain's location.
     fn emptied(&self, drain: u64) -> Option<Mono> {
         self.emptied.get(&drain).copied()
     }
 
-    /// The load of the places that `wanted` takes, by cluster and region; `since` is when they were left.
+    /// Sums the load of the (cluster, region) pairs that `wanted` selects. `since` is when their weight was removed.
     fn seen(
         &self,
         connected: &BTreeSet<String>,
@@ -210,7 +209,7 @@ impl Loads {
         seen
     }
 
-    /// (new requests per second in thousandths, unfinished requests) by region; regions of the fleet only.
+    /// Returns (new requests per second in thousandths, in-flight requests) for each region of the fleet.
     #[must_use]
     pub fn by_region(&self, now: Mono) -> BTreeMap<String, (u64, u64)> {
         let mut all: BTreeMap<String, (u64, u64)> = self.listed.regions.iter().map(|r| (r.clone(), (0, 0))).collect();
@@ -264,7 +263,8 @@ impl Loads {
         view.in_flight.sort_unstable();
     }
 
-    /// Takes what an edge of `server` says (none: of this one); false where it is an older stream's word, or one edge too many.
+    /// Applies a load event from an edge of `server` (`None` for this one). Returns false if it is from a superseded
+    /// stream or the edge limit is reached.
     pub(crate) fn take(&mut self, server: Option<&Arc<str>>, load: &LoadIn, now: Mono) -> bool {
         let (edge, stream) = match load {
             LoadIn::Opened { edge, stream } | LoadIn::Gone { edge, stream } | LoadIn::Reported { edge, stream, .. } => {
@@ -276,7 +276,7 @@ impl Loads {
         }
         let listed = Arc::clone(&self.listed);
         let known = self.edges.entry(Arc::from(edge)).or_default();
-        // A report of a stream that a newer one has replaced says nothing new.
+        // Ignore reports from a superseded stream.
         if !known.is_newest(server, stream, load, now) {
             return false;
         }
@@ -295,7 +295,7 @@ impl Loads {
 }
 
 impl Listed {
-    /// What the fleet knows of a report.
+    /// Returns the rows of a report whose class and region are in the fleet.
     fn rows(&self, classes: &[ClassLoad]) -> BTreeMap<Place, Row> {
         let mut rows: BTreeMap<Place, Row> = BTreeMap::new();
         for of in classes.iter().filter(|c| self.classes.contains(&c.class)) {
@@ -311,7 +311,7 @@ impl Listed {
 }
 
 impl Seen {
-    /// Whether anything can be said: some edge reports, or did until it left the place.
+    /// Whether there is any data: some edge reports the location, or did until it stopped listing it.
     fn reports(&self) -> bool {
         self.reporting > 0 || !self.left.is_empty()
     }
@@ -331,7 +331,7 @@ fn inside(fleet: &Fleet, drain: &Drain, region: RegionIx) -> bool {
     }
 }
 
-/// Whether no split of the plan has weight in the drain's place.
+/// Whether the plan has no weight in the drain's location.
 pub(crate) fn weightless(fleet: &Fleet, plan: &Plan, drain: &Drain) -> bool {
     !plan
         .splits
@@ -341,7 +341,7 @@ pub(crate) fn weightless(fleet: &Fleet, plan: &Plan, drain: &Drain) -> bool {
         .any(|w| inside(fleet, drain, w.region))
 }
 
-/// The published names of what a drain empties.
+/// Returns a predicate for the published names that a drain covers.
 fn drained(fleet: &Fleet, drain: &Drain) -> impl Fn(&Place) -> bool + use<> {
     let regions = (0..fleet.regions.len()).map(RegionIx::from).filter(|r| inside(fleet, drain, *r));
     let regions: BTreeSet<String> = regions.map(|r| fleet.regions[r.at()].name.to_string()).collect();
@@ -356,16 +356,17 @@ fn longest(fleet: &Fleet, drain: &Drain) -> Option<Millis> {
     if routes.iter().any(|t| t.0 == 0) { None } else { routes.into_iter().max_by_key(|t| t.0) }
 }
 
-/// How far a place is that all edges have left at `since`.
+/// Progress of a location that edges no longer route to.
 #[derive(Debug, PartialEq, Eq)]
 struct Emptying {
     done: bool,
-    /// Unfinished requests, those included that were open at the last sight and may still be.
+    /// In-flight requests, including those that were open when last seen and may still be.
     open: u64,
     waits: Vec<String>,
 }
 
-/// Judges by what is seen; nothing is waited for beyond the grace. What the edges of `unheard` servers do cannot be seen.
+/// Evaluates progress from the observed load, waiting at most for the grace period. Edges of `unheard` servers cannot
+/// be observed.
 fn emptying(
     seen: &Seen,
     unheard: &[String],
@@ -384,7 +385,7 @@ fn emptying(
     let mut waits = Vec::new();
     if !unheard.is_empty() {
         waits.push(format!(
-            "edges of servers that are not heard, whose open streams cannot be seen: {}",
+            "edges of unreachable servers, whose open streams cannot be seen: {}",
             unheard.join(", ")
         ));
     }
@@ -419,44 +420,43 @@ fn emptying(
     Emptying { done, open, waits }
 }
 
-/// Where a drain stands.
+/// The phase of a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DrainPhase {
-    /// Its place still has weight.
+    /// The location still has weight.
     Stepping,
-    /// No weight any more; not all edges hold that plan.
+    /// The weight is zero, but not all edges have acknowledged that plan.
     Acking,
-    /// All edges have left; what is open ends.
+    /// No edge routes there any more. Open requests are finishing.
     Emptying,
-    /// Nothing is open, or the grace has passed.
+    /// Nothing is open, or the grace period has passed.
     Done,
 }
 
-/// What is left of a drain.
+/// The progress of a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DrainProgress {
-    /// Phase.
     pub phase: DrainPhase,
-    /// What still goes there: class, group, share.
+    /// Remaining weight: class, group and share.
     pub left: Vec<(ClassIx, GroupIx, Bps)>,
     /// New requests per second in thousandths; none where no edge reports.
     pub milli_rps: Option<u64>,
-    /// Unfinished requests; none where no edge reports.
+    /// In-flight requests; none where no edge reports.
     pub open: Option<u64>,
-    /// What it waits for.
+    /// Descriptions of what the drain is waiting for.
     pub waits: Vec<String>,
 }
 
-/// The edges with a stream of resources, at whichever server.
+/// The edges with an xDS stream to any server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Connected {
-    /// By name.
+    /// Edge names.
     pub edges: BTreeSet<String>,
-    /// Servers whose edges are not known here.
+    /// Unreachable servers, whose edges are unknown.
     pub unheard: Vec<String>,
 }
 
-/// Where `drain` stands.
+/// Computes the progress of `drain`.
 pub(crate) fn progress(
     loads: &Loads,
     fleet: &Fleet,

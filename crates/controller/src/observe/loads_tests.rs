@@ -1,4 +1,4 @@
-//! Reports in, phases out; time is given.
+//! Tests drain phases against given load reports and times.
 
 use super::*;
 use crate::protocol::input::{EndpointLoads, PlaceLoad};
@@ -37,7 +37,7 @@ fn aws(place: &Place) -> bool {
     place.1 == "aws/a"
 }
 
-/// One edge that is connected and has reported at 1 s, of a place that is listed.
+/// One connected edge that reported on a listed region at 1 s.
 fn one(issued: u64, open: u64) -> (Loads, BTreeSet<String>) {
     let mut loads = Loads::default();
     list(&mut loads, &["aws/a", "gcp/b"]);
@@ -59,7 +59,7 @@ fn rates_are_per_second_and_unknown_names_are_not_kept() {
     let seen = loads.seen(&connected, None, Mono(S), &aws);
     assert_eq!((seen.milli_rps, seen.open, seen.reporting), (3_500, 2, 1));
     assert_eq!(loads.by_region(Mono(S)), BTreeMap::from([("aws/a".into(), (3_500, 2)), ("gcp/b".into(), (0, 0))]));
-    assert_eq!(loads.seen(&connected, None, Mono(9 * S), &aws).silent, ["e1"], "an old report is none");
+    assert_eq!(loads.seen(&connected, None, Mono(9 * S), &aws).silent, ["e1"], "a stale report does not count");
 }
 
 #[test]
@@ -82,16 +82,16 @@ fn what_was_open_when_the_place_left_the_list_is_waited_for() {
     assert_eq!((waits.done, waits.open), (false, 3));
     assert!(waits.waits[0].contains("e1 (3 open)"), "{waits:?}");
     assert_eq!(waits.waits[1], "the grace for what is open ends in 18 s");
-    // Routes with a timeout bound it.
+    // A route timeout bounds the wait.
     taken(&mut loads, 1, Vec::new(), Mono(6 * S));
     assert!(!judge(&loads, &connected, 7, Some(Millis(5_000))).done);
     assert!(judge(&loads, &connected, 8, Some(Millis(5_000))).done);
-    // Without one the grace does.
+    // Without one, the grace period does.
     taken(&mut loads, 1, Vec::new(), Mono(21 * S));
     assert!(!judge(&loads, &connected, 21, None).done);
     let over = judge(&loads, &connected, 22, None);
     assert!(over.done && over.open == 3 && over.waits.iter().any(|w| w.contains("has passed")), "{over:?}");
-    // Listed again: what Envoy does not report is idle.
+    // Once the region is listed again, no report means idle.
     list(&mut loads, &["aws/a", "gcp/b"]);
     taken(&mut loads, 1, Vec::new(), Mono(23 * S));
     assert_eq!(judge(&loads, &connected, 23, None).open, 0);
@@ -141,7 +141,8 @@ fn a_stream_that_was_replaced_is_not_heard() {
     assert_eq!(loads.seen(&connected, None, Mono(2 * S), &aws).open, 2);
 }
 
-/// An edge that moves is known to each server by its own number: the one that it came to last counts, in whatever order they tell.
+/// Each server numbers an edge's streams separately. The stream opened last counts, in whatever order the updates
+/// arrive.
 #[test]
 fn an_edge_that_moved_between_servers_counts_once() {
     let (mut loads, connected) = one(0, 1);
@@ -158,19 +159,19 @@ fn an_edge_that_moved_between_servers_counts_once() {
         loads.take(Some(&there[server]), &load, Mono(at * S))
     };
     let open = |loads: &Loads, at: u64| loads.seen(&connected, None, Mono(at * S), &aws).open;
-    // It left this server, whose end of it is not told yet, for the second, and then for the third.
+    // The edge moved from this server, which has not seen the stream end yet, to the second and then the third.
     assert!(say(&mut loads, 1, 4, None, 4) && say(&mut loads, 1, 4, Some(3), 5));
-    assert!(!say(&mut loads, 0, 70, None, 2) && !say(&mut loads, 0, 70, Some(9), 3), "older news that comes later");
+    assert!(!say(&mut loads, 0, 70, None, 2) && !say(&mut loads, 0, 70, Some(9), 3), "an older update that arrives late");
     taken(&mut loads, 1, report("aws/a", 0, 5), Mono(5 * S));
     assert_eq!(open(&loads, 5), 3);
-    // That it came back is lost on the way: it is heard as soon as the other place is silent.
+    // The event for its return is lost, so its reports count once the other stream is silent.
     assert!(!say(&mut loads, 0, 71, Some(2), 10) && say(&mut loads, 0, 71, Some(2), 11));
     assert_eq!(open(&loads, 11), 2);
     loads.take(Some(&there[0]), &LoadIn::Gone { edge: "e1".to_owned(), stream: 71 }, Mono(12 * S));
-    assert!(say(&mut loads, 1, 5, Some(1), 12), "nobody else speaks for it");
+    assert!(say(&mut loads, 1, 5, Some(1), 12), "no other stream is open");
 }
 
-/// What the edges of a server do that is not heard can only be waited for.
+/// The edges of an unreachable server cannot be observed, only waited for.
 #[test]
 fn a_server_that_is_not_heard_is_named_and_waited_for() {
     let (mut loads, connected) = one(0, 0);
@@ -185,7 +186,7 @@ fn a_server_that_is_not_heard_is_named_and_waited_for() {
     assert!(of(&["server-2".to_owned()], 7).done, "the grace has passed");
 }
 
-/// An edge that knows its own counts goes on reporting a place that left its list: its word ends the wait at once.
+/// An edge that keeps its own counts still reports an unlisted region, and its report ends the wait immediately.
 #[test]
 fn who_still_reports_a_place_is_waited_for_no_longer_than_it_says() {
     let (mut loads, connected) = one(4, 3);
@@ -199,7 +200,8 @@ fn who_still_reports_a_place_is_waited_for_no_longer_than_it_says() {
     assert!(judge(&loads, &connected, 5, None).done);
 }
 
-/// What counts as listed is what edges are told, or an idle place would be waited for, or an open stream forgotten.
+/// The tracked listing must match what edges are served, or a drain would wait for an idle region or miss an open
+/// stream.
 #[test]
 fn what_is_listed_here_is_what_translate_lists() {
     let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
@@ -218,7 +220,7 @@ fn what_is_listed_here_is_what_translate_lists() {
             plan.splits.push(tidegate_domain::ClassSplit { class, group, serving, weights, spill: Vec::new() });
         }
     }
-    // One region is out as a whole.
+    // One region is ejected entirely.
     let gone = fleet.endpoints[0].region;
     let out = fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region == gone).map(|(i, _)| EndpointIx::from(i));
     plan.endpoints_out = out.collect();

@@ -1,23 +1,24 @@
-//! Whom this server's gossip hears, and whom it has lost.
+//! Tracks which gossip members this server can reach and which it has lost.
 //!
-//! Owns that memory. Refuses to conclude: a lost member is a fact about the path to a prober.
+//! Draws no conclusions: a lost member only says something about the path to that prober.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Fleet, LostMember, Millis, Mono, Vantage, VantageIx};
 
-/// Who comes back from a cut tells the rest that they are down, and they have refuted it within a second.
+/// A member returning from a partition declares the others down, and they refute that within a second.
 const REFUTED: Millis = Millis(1_500);
 
-/// Members by name: of whatever fleet, for a reload changes nothing in who is heard.
+/// Gossip members, keyed by name because a reload does not change who is reachable.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     heard: BTreeSet<String>,
-    /// Heard before, and not now: since when. Of the fleet's vantages alone: other members may have a new name at every start.
+    /// When each formerly reachable member was lost. Only vantages are tracked, because other members may change name
+    /// at every start.
     lost: BTreeMap<String, Mono>,
 }
 
 impl Members {
-    /// Takes who is heard now; whether that is news.
+    /// Updates the reachable set and returns whether it changed.
     pub(crate) fn take(&mut self, fleet: &Fleet, heard: Vec<String>, now: Mono) -> bool {
         let heard: BTreeSet<String> = heard.into_iter().collect();
         self.lost.extend(self.heard.difference(&heard).map(|name| (name.clone(), now)));
@@ -26,12 +27,12 @@ impl Members {
         std::mem::replace(&mut self.heard, heard.clone()) != heard
     }
 
-    /// The configured vantages among the lost, by index.
+    /// Returns the lost vantages, by index.
     pub(crate) fn lost(&self, fleet: &Fleet) -> Vec<LostMember> {
         self.lost_for_good(fleet, Mono(u64::MAX))
     }
 
-    /// Those of them who have not been heard again though there was time to.
+    /// Returns the lost vantages that have had time to refute their loss and have not.
     pub(crate) fn lost_for_good(&self, fleet: &Fleet, now: Mono) -> Vec<LostMember> {
         let lost = |(i, v): (usize, &Vantage)| {
             let since = *self.lost.get(v.name.as_str())?;
@@ -55,18 +56,18 @@ mod tests {
         let b = [LostMember { vantage: VantageIx(1), since: at(1_000) }];
         let mut members = Members::default();
         assert!(!members.take(&fleet, Vec::new(), at(0)));
-        assert_eq!(members.lost(&fleet), [], "who was never heard is not lost");
+        assert_eq!(members.lost(&fleet), [], "a member that was never seen is not lost");
         assert!(members.take(&fleet, names(&["a", "b", "server-2"]), at(1_000)));
-        assert!(!members.take(&fleet, names(&["b", "a", "server-2"]), at(1_000)), "no news");
+        assert!(!members.take(&fleet, names(&["b", "a", "server-2"]), at(1_000)), "unchanged");
         assert!(members.take(&fleet, names(&["a"]), at(1_000)));
-        assert_eq!(members.lost(&fleet), b, "a server that is gone is no vantage");
-        assert_eq!(members.lost_for_good(&fleet, at(2_499)), [], "it may only have been called so");
+        assert_eq!(members.lost(&fleet), b, "a lost server is not a vantage");
+        assert_eq!(members.lost_for_good(&fleet, at(2_499)), [], "the loss may still be refuted");
         assert_eq!(members.lost_for_good(&fleet, at(2_500)), b);
         assert!(members.take(&fleet, names(&["a", "b"]), at(1_000)));
         assert_eq!(members.lost(&fleet), []);
     }
 
-    /// A member that is no vantage may come under another name each time, for years.
+    /// Other members may use a new name at every start, which would leak memory.
     #[test]
     fn who_is_no_vantage_is_not_remembered() {
         let vantage = Vantage { name: Name::new("a").unwrap(), region: RegionIx(0), gossip: String::new() };

@@ -1,11 +1,10 @@
-//! What edges call things: they are looked up for every row of every load report.
-//!
-//! Owns the maps of one fleet. Refuses to speak of another: a new fleet has new ones.
+//! Maps the names that edges use to the indexes of one fleet. Consulted for every row of every load report, and rebuilt
+//! when the fleet changes.
 
 use std::collections::BTreeMap;
 use tidegate_domain::{ClassIx, Fleet, GroupIx, RegionIx, ServiceIx};
 
-/// By name.
+/// Name-to-index maps of one fleet.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     groups: BTreeMap<String, GroupIx>,
@@ -26,15 +25,15 @@ impl Names {
     pub(crate) fn group(&self, name: &str) -> Option<GroupIx> {
         self.groups.get(name).copied()
     }
-    /// That of a class by its whole name, `payroll/eu`, also where the fleet has the service and not the class.
+    /// Returns the service of a class name such as `payroll/eu`, even if the fleet has no such class.
     pub(crate) fn service_of(&self, class: &str) -> Option<ServiceIx> {
         self.services.get(class.split_once('/')?.0).copied()
     }
-    /// `payroll/eu`.
+    /// Looks up a name such as `payroll/eu`.
     pub(crate) fn class(&self, name: &str) -> Option<ClassIx> {
         self.classes.get(name).copied()
     }
-    /// `aws/eu-central-1`.
+    /// Looks up a name such as `aws/eu-central-1`.
     pub(crate) fn region(&self, name: &str) -> Option<RegionIx> {
         self.regions.get(name).copied()
     }

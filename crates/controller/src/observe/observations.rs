@@ -16,18 +16,18 @@ use tidegate_store::record::KeptBooks;
 /// The latest data from probers, edges, feeds and cluster agents, indexed by the current fleet.
 #[derive(Debug, Default)]
 pub(crate) struct Observations {
-    /// Of the fleet that stands.
+    /// Name index of the current fleet.
     pub(crate) names: Names,
     pub(crate) reports: Reports,
-    /// Shared with the picture for readers.
+    /// Shared with the read snapshot.
     pub(crate) loads: Arc<Loads>,
     pub(crate) demand: Demand,
-    /// Shared with the picture for readers.
+    /// Shared with the read snapshot.
     pub(crate) economy: Arc<Economy>,
-    /// What edges measured within the last seconds.
+    /// Edge measurements from the last few seconds.
     pub(crate) window: Window,
     pub(crate) clusters: Clusters,
-    /// Whom this server's gossip hears.
+    /// Gossip members reachable from this server.
     pub(crate) members: Members,
 }
 
@@ -61,7 +61,7 @@ impl Observations {
                 Err(why) => *economy.unbelieved.entry(why).or_default() += 1,
             }
         }
-        // A price waits for its tick; a notice does not.
+        // Prices wait for the next tick, but eviction notices apply immediately.
         economy.weighed.evicted.len() != before
     }
 
@@ -76,7 +76,7 @@ impl Observations {
         expired
     }
 
-    /// Books of before a restart count where they are longer than those that were begun since.
+    /// Restores cost state saved before a restart, if it covers more time than the current state.
     pub(crate) fn reopen(&mut self, fleet: &Fleet, kept: &KeptBooks) {
         if kept.books.clock > self.economy.books.clock {
             let books = tidegate_planner::carry_books(&kept.fleet, &kept.books, fleet);
@@ -84,7 +84,7 @@ impl Observations {
         }
     }
 
-    /// The grace of a drain runs from the moment when no edge sends anything there, whether or not anybody looks.
+    /// Starts a drain's grace period when the edges stop sending traffic there, whether or not a client is watching.
     pub(crate) fn note_drains(&mut self, fleet: &Fleet, plan: &Plan, intents: &Intents, acked: bool, now: Now) {
         let drains: Vec<(u64, bool)> =
             intents.drains.iter().map(|d| (d.id, loads::weightless(fleet, plan, d))).collect();
@@ -93,7 +93,7 @@ impl Observations {
         }
     }
 
-    /// The view of this moment under the given intents.
+    /// Builds the planner's current view with the given intents.
     pub(crate) fn view(&self, fleet: Option<&Fleet>, intents: &Intents, plan_acknowledged: bool, now: Now) -> View {
         let (traffic, endpoints) = self.window.traffic(now.mono);
         View {

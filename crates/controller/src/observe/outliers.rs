@@ -1,29 +1,30 @@
-//! Which endpoints the kernel is told of by themselves: those that fail or are slow where their siblings are not.
+//! Selects outlier endpoints: those that fail or are slow while others at the same site are not.
 //!
-//! Owns that choice, so that a view holds a few rows and not one per endpoint. Refuses to accuse: the kernel does.
+//! Only outliers get their own rows in the planner's view, which keeps the view small. The planner decides whether to
+//! eject them.
 
 use crate::observe::sample::{Row, Site};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{EndpointIx, EndpointTraffic, Traffic};
 
-/// With fewer failures at a place no endpoint is looked for.
+/// Minimum errors at a site before its endpoints are checked for outliers.
 const ERRORS_MIN: u64 = 5;
 
-/// A place whose endpoints do not behave alike.
+/// Traffic of a site that has outlier endpoints.
 #[derive(Debug)]
 pub(crate) struct Apart {
-    /// By group: the place without them.
+    /// Traffic by group, excluding the outliers.
     pub(crate) rest: Vec<Traffic>,
-    /// By endpoint and group.
+    /// Outlier traffic by endpoint and group.
     pub(crate) rows: Vec<EndpointTraffic>,
 }
 
-/// What all edges together sent to one endpoint.
+/// Traffic to one endpoint, summed over all edges.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Pool {
     issued: u64,
     errors: u64,
-    /// Edges that timed enough answers, and of these, those that wait too long.
+    /// Number of edges with enough latency samples, and how many of those see high latency.
     timed: u32,
     slow: u32,
 }
@@ -40,7 +41,7 @@ impl Pool {
     }
 }
 
-/// Places where enough fails, or somebody waits, to look at their endpoints.
+/// Returns the sites with enough errors or slow responses to check for outliers.
 pub(crate) fn suspicious<'a>(rows: impl Iterator<Item = &'a Traffic>) -> Vec<Site> {
     let mut sums: BTreeMap<Site, (u64, u32)> = BTreeMap::new();
     for t in rows {
@@ -50,8 +51,8 @@ pub(crate) fn suspicious<'a>(rows: impl Iterator<Item = &'a Traffic>) -> Vec<Sit
     sums.into_iter().filter(|(_, (errors, slow))| *errors >= ERRORS_MIN || *slow > 0).map(|(site, _)| site).collect()
 }
 
-/// The endpoints of a place that are worse than its others, in order; none where there is no such, or where they are more than
-/// half of those that were sent anything: then it is the place.
+/// Returns a site's outlier endpoints, sorted. Returns `None` if there are none, or if they are more than half of the
+/// endpoints that received traffic, in which case the whole site is at fault.
 pub(crate) fn worse(pools: &BTreeMap<EndpointIx, Pool>) -> Option<Vec<EndpointIx>> {
     let sent = pools.values().filter(|p| p.issued > 0).count();
     let most = (sent / 2).min(EndpointTraffic::OF_PLACE_MAX);
@@ -61,7 +62,8 @@ pub(crate) fn worse(pools: &BTreeMap<EndpointIx, Pool>) -> Option<Vec<EndpointIx
     (!found.is_empty() && found.len() <= most).then(|| found.into_iter().collect())
 }
 
-/// As many of those with the largest part of failures as stand out against all that are left, while these are well.
+/// Returns the largest set of worst endpoints whose error rates are significantly above the rest, provided the rest are
+/// healthy.
 fn failing(pools: &BTreeMap<EndpointIx, Pool>, most: usize) -> Vec<EndpointIx> {
     let mut worst: Vec<(EndpointIx, (u64, u64))> =
         pools.iter().filter(|(_, p)| p.errors > 0).map(|(e, p)| (*e, p.counts())).collect();
@@ -89,7 +91,7 @@ mod tests {
 
     #[test]
     fn who_is_told_apart() {
-        /// (issued, errors) by endpoint, and who is found.
+        /// (issued, errors) per endpoint, and the expected outliers.
         type Case = (&'static [(u64, u64)], &'static [u32]);
         let cases: [Case; 11] = [
             (&[(100, 0), (100, 30), (100, 0), (100, 1)], &[1]),
@@ -100,7 +102,7 @@ mod tests {
             (&[(4, 4), (300, 0)], &[]),
             (&[(100, 100)], &[]),
             (&[(100, 100), (0, 0)], &[]),
-            // One in a hundred fails everywhere: eight of seventy-five are no chance, seven may be.
+            // With a 1% baseline error rate, 8 of 75 is significant and 7 of 75 is not.
             (&[(75, 8), (750, 7), (750, 8)], &[0]),
             (&[(75, 7), (750, 7), (750, 8)], &[]),
             (&[], &[]),
@@ -124,6 +126,6 @@ mod tests {
             worse(&pools.collect()).map_or(0, |found| found.len())
         };
         assert_eq!((of(100, 5, 0), of(100, 5, 2), of(100, 5, 1)), (5, 6, 5));
-        assert_eq!((of(100, 16, 0), of(100, 30, 0)), (16, 0), "too many: the place is told as a whole");
+        assert_eq!((of(100, 16, 0), of(100, 30, 0)), (16, 0), "with too many outliers the site is reported as a whole");
     }
 }

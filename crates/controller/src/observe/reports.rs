@@ -1,36 +1,36 @@
-//! Vantage reports on arrival: the newest per vantage, under a revision that is known.
+//! Ingests vantage reports, keeping the newest per vantage for a known fleet revision.
 
 use crate::observe::detection_time::Accusers;
 use crate::protocol::input::ReportIn;
 use std::collections::BTreeMap;
 use tidegate_domain::{Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageReport};
 
-/// Why a report was not used. Counted.
+/// Why a report was discarded. Each reason is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unused {
     /// No such vantage is configured.
     UnknownVantage,
-    /// Not newer than what is held.
+    /// Not newer than the stored report.
     Old,
-    /// Of a revision that is neither this one nor the one before.
+    /// For neither the current nor the previous revision.
     UnknownRevision,
     /// More targets than that revision has.
     Absurd,
 }
 
-/// A vantage whose reports number their start lower than the last ones did is believed after so long a silence of these.
+/// A report with a lower incarnation is accepted once the previous incarnation has been silent for this long.
 const REPLACED_AFTER: Millis = Millis(30_000);
 
-/// How the indexes of the revision before map onto this one's.
+/// Maps the previous revision's target indexes to the current ones.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Mapping {
     revision: Revision,
-    /// Old target index to new one; none where the endpoint is gone or has moved, or the API is asked otherwise.
+    /// New index by old target index. `None` if the endpoint is gone or has moved, or the API probe changed.
     to_new: Vec<Option<usize>>,
 }
 
 impl Mapping {
-    /// By name, and only where the endpoint is still the same address of the same place: a moved one must be seen anew.
+    /// Matches endpoints by name, and only if address and region are unchanged. A moved endpoint must be probed again.
     pub(crate) fn between(old: &Fleet, new: &Fleet) -> Self {
         let place: BTreeMap<&Name, usize> = new.endpoints.iter().enumerate().map(|(i, e)| (&e.name, i)).collect();
         let to_new = old.endpoints.iter().map(|e| {
@@ -47,7 +47,7 @@ impl Mapping {
         Self { revision: old.revision, to_new: to_new.chain(apis).collect() }
     }
 
-    /// What is known of single targets.
+    /// Maps sparse per-target values.
     fn apply_some<T: Copy>(&self, old: &[(u32, T)]) -> Vec<(u32, T)> {
         let to = |at: u32| u32::try_from((*self.to_new.get(at as usize)?)?).ok();
         let mut new: Vec<(u32, T)> = old.iter().filter_map(|(at, value)| Some((to(*at)?, *value))).collect();
@@ -71,20 +71,20 @@ impl Mapping {
 pub(crate) struct Reports {
     pub(crate) newest: Vec<Option<VantageReport>>,
     pub(crate) unused: BTreeMap<Unused, u64>,
-    /// Who calls what failing, and since when.
+    /// When each vantage first reported each failure.
     pub(crate) accusers: Accusers,
     before: Option<Mapping>,
 }
 
 impl Reports {
-    /// Starts over for `new`; reports of `old` go on to count, mapped, until its successor's come in.
+    /// Switches to the fleet `new`. Reports for `old` are mapped and count until newer ones arrive.
     pub(crate) fn turn(&mut self, old: Option<&Fleet>, new: &Fleet) {
         self.newest = old.map_or_else(|| vec![None; new.vantages.len()], |old| self.turned(old, new));
         self.before = old.map(|old| Mapping::between(old, new));
         self.accusers.turn(new, &self.newest);
     }
 
-    /// What is known, in the indexes of `new`.
+    /// Returns the stored reports, mapped to the indexes of `new`.
     pub(crate) fn turned(&self, old: &Fleet, new: &Fleet) -> Vec<Option<VantageReport>> {
         let mapping = Mapping::between(old, new);
         let mut newest = vec![None; new.vantages.len()];
@@ -102,8 +102,8 @@ impl Reports {
         newest
     }
 
-    /// Takes a report, and says whether it changes what is known: every vantage repeats itself once a second, and the loop
-    /// that judged anew each time would run as often as there are vantages. The reason when it is of no use.
+    /// Stores a report and returns whether it changed anything, or why it was discarded. Vantages repeat their reports
+    /// every second, and a cycle for each repeat would scale with the number of vantages.
     pub(crate) fn take(&mut self, fleet: &Fleet, report: ReportIn, arrived: Mono) -> Result<bool, Unused> {
         let taken = self.place(fleet, report, arrived);
         if let Err(unused) = taken {
@@ -114,7 +114,7 @@ impl Reports {
 
     fn place(&mut self, fleet: &Fleet, report: ReportIn, arrived: Mono) -> Result<bool, Unused> {
         let vantage = Name::new(&report.vantage).ok().and_then(|n| fleet.vantage(&n)).ok_or(Unused::UnknownVantage)?;
-        // After a long silence an earlier number is no old report but another machine, whose clock is behind the last one's.
+        // After a long silence, a lower incarnation means a replacement host whose clock is behind, not a stale report.
         let stands = |held: &&VantageReport| {
             held.incarnation == report.incarnation || arrived.since(held.arrived) < REPLACED_AFTER
         };
@@ -153,7 +153,7 @@ impl Reports {
     }
 }
 
-/// Whether the newer report leaves everything as it was: one that had gone stale votes again.
+/// Whether the newer report changes nothing. Replacing a stale report is a change, because the vantage can vote again.
 fn is_repeated(fleet: &Fleet, held: &VantageReport, newer: &VantageReport) -> bool {
     let VantageReport { vantage: _, incarnation: _, sequence: _, arrived, revision, own, targets, rtt, causes } = newer;
     *arrived <= held.arrived + fleet.rules.report_fresh

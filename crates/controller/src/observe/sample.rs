@@ -6,7 +6,7 @@ use tidegate_domain::{Millis, RegionIx, ServiceIx};
 /// One service in one region.
 pub(crate) type Site = (ServiceIx, RegionIx);
 
-/// What one report says of a place or an endpoint, of all classes together.
+/// One report's counts for a site or an endpoint, summed over classes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) issued: u64,
@@ -15,7 +15,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// What failed now may have been sent before: no more failures than requests.
+    /// A failed request may have been issued in an earlier interval, so `issued` is raised to at least `errors`.
     pub(crate) fn new(issued: u64, errors: u64, timed: u64, took: Millis) -> Self {
         Self { issued: issued.max(errors), errors, timed: (timed, took.0) }
     }

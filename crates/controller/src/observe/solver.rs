@@ -1,12 +1,13 @@
-//! Shares that cost least under capacity and latency limits: a linear program, for `microlp`.
+//! Finds the cheapest shares under capacity and latency limits, as a linear program solved by `microlp`.
 //!
-//! Owns the only floats on the way to a decision. It proposes; the kernel rounds, checks every limit in integers, and judges.
+//! This is the only floating-point code that leads to a decision. Its result is a proposal, which the planner rounds
+//! and checks against every limit in integers.
 
 use microlp::{ComparisonOp, OptimizationDirection};
 use tidegate_domain::Bps;
 use tidegate_planner::weigh::{Problem, Proposal};
 
-/// None where nothing is feasible.
+/// Returns `None` if the problem is infeasible.
 pub(crate) fn solve(problem: &Problem) -> Option<Proposal> {
     let mut program = microlp::Problem::new(OptimizationDirection::Minimize);
     let open = || (0..problem.room.len()).filter(|r| problem.room[*r] > Bps::ZERO);

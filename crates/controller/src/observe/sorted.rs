@@ -1,7 +1,7 @@
-//! Lists in order of their keys, each key once: sums over thousands of edges that all speak of the same thousands of places are
-//! made by going along both lists, and not by looking each place up.
+//! Sorted lists with unique keys. Summing thousands of edges' reports on the same thousands of sites takes linear
+//! merges instead of a lookup per site.
 
-/// Adds `from` to `to`. What is new there begins as its default.
+/// Merges `from` into `to`. New keys start from the default value.
 pub(crate) fn merge<K: Ord + Copy, V: Default, T>(
     to: &mut Vec<(K, V)>,
     from: impl IntoIterator<Item = (K, T)>,
@@ -23,12 +23,12 @@ pub(crate) fn merge<K: Ord + Copy, V: Default, T>(
     }
     if !new.is_empty() {
         to.append(&mut new);
-        // Two lists in order: that is found, and costs one pass.
+        // The sort detects the two sorted runs and merges them in one pass.
         to.sort_by_key(|(key, _)| *key);
     }
 }
 
-/// Brings rows in order, those of one key as one.
+/// Sorts rows and combines those with equal keys.
 pub(crate) fn folded<K: Ord + Copy, V: Copy>(mut rows: Vec<(K, V)>, mut add: impl FnMut(&mut V, V)) -> Vec<(K, V)> {
     rows.sort_by_key(|(key, _)| *key);
     rows.dedup_by(|next, kept| {
@@ -41,7 +41,7 @@ pub(crate) fn folded<K: Ord + Copy, V: Copy>(mut rows: Vec<(K, V)>, mut add: imp
     rows
 }
 
-/// What stands under a key.
+/// Looks up a key.
 pub(crate) fn get<'a, K: Ord, V>(rows: &'a [(K, V)], key: &K) -> Option<&'a V> {
     rows.binary_search_by(|(known, _)| known.cmp(key)).ok().map(|at| &rows[at].1)
 }

@@ -1,8 +1,7 @@
-//! What each edge measured of each place within the last seconds, for the kernel: counts, not verdicts.
+//! A sliding window of each edge's request counts and latencies per site, as input for the planner.
 //!
-//! Owns the window: every report is kept once, with what failed and how long the rest took. Refuses what edges say of places
-//! and endpoints that the fleet does not have; what is old is forgotten. Which endpoints are told apart from their place is
-//! `apart`'s.
+//! Sites and endpoints that are not in the fleet are ignored. `apart` selects the endpoints that are reported
+//! separately as outliers.
 
 use crate::observe::baseline::{self, Key, Timed, Times};
 use crate::observe::config_diff::Requests;
@@ -15,21 +14,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_domain::{Blame, ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, Traffic};
 use tidegate_planner::trial::Fare;
 
-/// Reports of one edge that are kept at the most: an edge that reports more often is cut short.
+/// Maximum reports kept per edge. An edge that reports more often gets a shorter window.
 const REPORTS_MAX: usize = 32;
-/// Edges that are measured at the most.
+/// Maximum edges tracked.
 const EDGES_MAX: usize = 20_000;
 
-/// What is asked about.
+/// Selects the rows to sum.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Part<'a> {
-    /// A place without these endpoints.
+    /// A site, excluding these endpoints.
     Rest(Site, &'a [EndpointIx]),
     /// One endpoint.
     Endpoint(Site, EndpointIx),
 }
 
-/// All lists as `sorted` has them.
+/// One edge's report. All lists are sorted by key, as `sorted` requires.
 #[derive(Debug, Clone)]
 struct Report {
     at: Mono,
@@ -52,16 +51,16 @@ impl Report {
     }
 }
 
-/// What an edge says of a place or an endpoint: its reports are taken the newest first.
+/// One edge's totals for a site or an endpoint, accumulated newest report first.
 #[derive(Debug, Clone, Copy, Default)]
 struct Seen {
     sum: Row,
-    /// The newest reports, while all of them were bad, and when the oldest of them came.
+    /// Sum of the latest unbroken run of bad reports, and when the run began.
     run: Row,
     since: Option<Mono>,
-    /// An older one was not.
+    /// Whether a good report has ended the run.
     ended: bool,
-    /// Whether it gets answers there now: by its newest report, which is fresh. One that has ejected the place gets none.
+    /// Whether the newest report is fresh and shows responses. An edge that has ejected the site gets none.
     answered: bool,
 }
 
@@ -79,8 +78,8 @@ impl Seen {
         }
     }
 
-    /// The newest reports of a place, all of them bad, if they have stood long enough and are enough. An edge that ejects a
-    /// place sends little more there: in the whole window what went well before would outweigh what it then found.
+    /// Returns the latest run of bad reports if it is long and large enough. An edge sends little to a site that it has
+    /// ejected, so over the whole window earlier successes would hide the failures.
     fn run(&self, now: Mono) -> Option<Row> {
         let stood = self.since.is_some_and(|since| since + Traffic::RUN <= now);
         (stood && self.run.issued >= Traffic::SAMPLES_MIN).then_some(self.run)
@@ -94,7 +93,7 @@ pub(crate) struct Edge {
 }
 
 impl Edge {
-    /// What its window says of one place or endpoint.
+    /// Sums the window for one site or endpoint.
     fn seen(&self, part: Part<'_>, now: Mono) -> Seen {
         let mut seen = Seen::default();
         for (report, is_news) in self.newest_first(now) {
@@ -105,7 +104,7 @@ impl Edge {
         seen
     }
 
-    /// The same of all places.
+    /// Sums the window for every site.
     fn places(&self, now: Mono) -> Vec<(Site, Seen)> {
         let mut all = Vec::new();
         for (report, is_news) in self.newest_first(now) {
@@ -115,7 +114,7 @@ impl Edge {
         all
     }
 
-    /// What it sent to the endpoints of these places, which are in order.
+    /// Sums the window for each endpoint of `sites`, which must be sorted.
     fn endpoints(&self, sites: &[Site], now: Mono) -> Vec<((Site, EndpointIx), Row)> {
         let mut all = Vec::new();
         for report in self.window(now) {
@@ -129,21 +128,21 @@ impl Edge {
         self.reports.iter().filter(move |r| r.at + Traffic::WINDOW >= now)
     }
 
-    /// With each report whether it is the newest of all, and fresh.
+    /// Yields each report with whether it is both the newest and fresh.
     fn newest_first(&self, now: Mono) -> impl Iterator<Item = (&Report, bool)> {
         self.window(now).rev().enumerate().map(move |(i, r)| (r, i == 0 && r.at + Traffic::FRESH >= now))
     }
 }
 
-/// What the edges of a group say of a place.
+/// The combined measurements of a group's edges for one site.
 #[derive(Debug, Clone, Copy, Default)]
 struct Told {
-    /// What good answers usually take there, in microseconds; none: not looked up yet.
+    /// Baseline latency in microseconds. `None` until looked up.
     usual_us: Option<Option<u64>>,
     words: Option<Traffic>,
 }
 
-/// By edge. Indexes are of the fleet that stands: a new one begins anew.
+/// Recent reports by edge, indexed by the current fleet and cleared when it changes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Window {
     edges: BTreeMap<String, Edge>,
@@ -151,7 +150,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// Takes an edge's report.
+    /// Adds an edge's report.
     pub(crate) fn take(&mut self, fleet: &Fleet, names: &Names, load: &LoadIn, now: Mono) {
         let LoadIn::Reported { edge, group, classes, endpoints, .. } = load else { return };
         let Some(group) = names.group(group) else { return };
@@ -166,7 +165,7 @@ impl Window {
                 places.push(((service, region), Row::new(place.issued, place.errors, place.timed, place.took)));
             }
         }
-        // Their indexes mean the endpoints of one revision.
+        // Endpoint indexes are valid for one revision only.
         let single = endpoints.rows.iter().filter(|_| endpoints.revision == fleet.revision).filter_map(|of| {
             let known = fleet.endpoints.get(of.endpoint.at())?;
             let site = (known.service, known.region);
@@ -185,14 +184,14 @@ impl Window {
         }
     }
 
-    /// How the requests of one edge fared, of all places together.
+    /// Returns one edge's request statistics over all sites.
     pub(crate) fn fare(&self, edge: &str, now: Mono) -> Fare {
         let mut sum = Fare::default();
         self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).for_each(|r| sum.then(r.fare));
         sum
     }
 
-    /// The same by the name of each class.
+    /// Returns one edge's request statistics by class name.
     pub(crate) fn fares(&self, fleet: &Fleet, edge: &str, now: Mono) -> BTreeMap<String, Fare> {
         let mut all = BTreeMap::<String, Fare>::new();
         let each = self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).flat_map(|r| &r.classes);
@@ -200,7 +199,7 @@ impl Window {
         all
     }
 
-    /// How many such requests an edge has had within the window.
+    /// Counts an edge's matching requests in the window.
     pub(crate) fn issued(&self, edge: &str, which: Requests, now: Mono) -> u64 {
         let of = |report: &Report| match which {
             Requests::Of(class) => sorted::get(&report.classes, &class).map(|fare| fare.issued),
@@ -219,7 +218,7 @@ impl Window {
         self.edges.retain(|_, e| !e.reports.is_empty());
     }
 
-    /// Learns how long good answers take where nobody is blamed.
+    /// Updates the latency baselines of sites that pass their passive health checks.
     pub(crate) fn learn(&mut self, blamed: &[Blame], now: Mono) {
         if !self.times.is_due(now) {
             return;
@@ -240,14 +239,14 @@ impl Window {
         self.times.learn(&groups.into_iter().flat_map(keyed).collect(), now);
     }
 
-    /// Begins anew under a new fleet; what is usual is kept.
+    /// Clears the window for a new fleet, keeping the latency baselines.
     pub(crate) fn turn(&mut self, old: &Fleet, new: &Fleet) {
         let mut times = std::mem::take(&mut self.times);
         times.turn(old, new);
         *self = Self { times, ..Self::default() };
     }
 
-    /// What the window holds, summed over the edges of each group: of places, and of the endpoints that are told apart.
+    /// Returns traffic summed over each group's edges, per site and per outlier endpoint.
     pub(crate) fn traffic(&self, now: Mono) -> (Vec<Traffic>, Vec<EndpointTraffic>) {
         let mut sums = self.words(now);
         let pools = self.pools(&outliers::suspicious(sums.values()), now);
@@ -273,7 +272,7 @@ impl Window {
         (sums.into_values().collect(), single)
     }
 
-    /// What all edges of each group say of each place.
+    /// Sums traffic per site and group.
     fn words(&self, now: Mono) -> BTreeMap<(Site, GroupIx), Traffic> {
         let mut groups: BTreeMap<GroupIx, Vec<(Site, Told)>> = BTreeMap::new();
         for edge in self.edges.values() {
@@ -290,7 +289,7 @@ impl Window {
         groups.into_iter().flat_map(keyed).collect()
     }
 
-    /// What all edges that sent enough to these places, which are in order, sent to their endpoints.
+    /// Sums traffic per endpoint of `sites`, which must be sorted, over the edges with enough samples there.
     fn pools(&self, sites: &[Site], now: Mono) -> BTreeMap<Site, BTreeMap<EndpointIx, outliers::Pool>> {
         let mut all: Vec<((Site, EndpointIx), outliers::Pool)> = Vec::new();
         for edge in self.edges.values().filter(|_| !sites.is_empty()) {
@@ -315,7 +314,7 @@ impl Window {
         pools
     }
 
-    /// A place's own endpoints `found`, which are worse than their siblings, and what is left of it without them.
+    /// Splits a site's traffic into the outliers `found` and the rest.
     fn told_apart(&self, site: Site, found: &[EndpointIx], now: Mono) -> Option<Apart> {
         let enough = |e: &&Edge| e.seen(Part::Rest(site, &[]), now).sum.issued >= Traffic::SAMPLES_MIN;
         let (mut rest, mut rows, mut edges) = (BTreeMap::new(), BTreeMap::new(), 0);
@@ -326,11 +325,11 @@ impl Window {
             let say = |part, enough| word(key, &edge.seen(part, now), usual_us, enough, now);
             count(rest.entry(edge.group).or_default(), say(Part::Rest(site, found), Traffic::SAMPLES_MIN));
             for endpoint in found {
-                // There is enough at an endpoint where there is at its place.
+                // An endpoint has enough samples if its site does.
                 count(rows.entry((*endpoint, edge.group)).or_default(), say(Part::Endpoint(site, *endpoint), 1));
             }
         }
-        // Without the siblings' word there is nothing to tell it apart from.
+        // An outlier means nothing without enough data on the other endpoints.
         let rest: Vec<Traffic> = rest.into_values().flatten().collect();
         let heard: u32 = rest.iter().map(|t| t.edges).sum();
         let row =
@@ -339,7 +338,7 @@ impl Window {
     }
 }
 
-/// One edge's word, if it sent enough.
+/// Returns one edge's traffic row, if it has enough samples.
 fn word(key: Key, seen: &Seen, usual_us: Option<u64>, enough: u64, now: Mono) -> Option<Traffic> {
     let (group, service, region) = key;
     let Row { issued, errors, .. } = seen.run(now).unwrap_or(seen.sum);
@@ -365,7 +364,7 @@ fn word(key: Key, seen: &Seen, usual_us: Option<u64>, enough: u64, now: Mono) ->
     })
 }
 
-/// Adds one edge's word to the others of its row.
+/// Adds one edge's traffic row to a sum.
 fn count(sum: &mut Option<Traffic>, word: Option<Traffic>) {
     let Some(word) = word else { return };
     let Some(sum) = sum else {

@@ -1,4 +1,4 @@
-//! Reports in, counts out; time is given.
+//! Tests the traffic window against given reports and times.
 
 use super::*;
 use crate::observe::demand::Demand;
@@ -19,7 +19,7 @@ fn report(edge: &str, region: &str, issued: u64, errors: u64) -> LoadIn {
     let places = vec![PlaceLoad { region: region.to_owned(), issued, errors, open: 0, timed: 0, took: Millis(0) }];
     let class =
         |name: &str| ClassLoad { class: name.to_owned(), interval: Millis(1_000), dropped: 0, places: places.clone() };
-    // two classes of one service are one place
+    // Two classes of one service count as one site.
     let classes = vec![class("payroll/eu"), class("payroll/open"), class("nothing/known")];
     LoadIn::Reported {
         edge: edge.to_owned(),
@@ -43,7 +43,7 @@ fn edges_count_by_what_they_saw_and_only_with_enough() {
     assert!(apart.is_empty());
     assert_eq!(traffic.len(), 1);
     let t = traffic[0];
-    // `d` sent 18; `e` told of failures alone, which it must have sent before
+    // `d` sent only 18. `e` reported only failures, so it must have sent those requests earlier.
     assert_eq!((t.edges, t.failing, t.erring), (4, 2, 1));
     assert_eq!((t.issued, t.errors), (20 + 200 + 200 + 20, 20 + 10 + 8 + 20));
 }
@@ -61,8 +61,8 @@ fn what_is_old_is_forgotten() {
     assert!(window.edges.is_empty() && window.traffic(at(8_001)).0.is_empty());
 }
 
-/// An edge that ejects a place after its first failures sends nothing more there: what it found must not drown in what went
-/// well before.
+/// An edge that ejects a site after its first failures sends nothing more there, and earlier successes must not hide
+/// those failures.
 #[test]
 fn what_an_edge_found_last_speaks_once_it_has_stood() {
     let fleet = fleet();
@@ -80,15 +80,15 @@ fn what_an_edge_found_last_speaks_once_it_has_stood() {
         (t.erring, t.failing, t.errors)
     };
     // Two classes of one service: all counts twice. 18 of 60 failed, then nothing was sent.
-    assert_eq!(told(&[(60, 18), (0, 0)], 5_000), (0, 0, 36), "it has not stood for two seconds");
+    assert_eq!(told(&[(60, 18), (0, 0)], 5_000), (0, 0, 36), "the run has not lasted two seconds");
     assert_eq!(told(&[(60, 18), (0, 0), (0, 0)], 6_000), (1, 0, 36));
     assert_eq!(told(&[(60, 40), (0, 0), (0, 0)], 6_000), (0, 1, 80));
-    // What goes well again ends it; a few requests say nothing.
+    // A good report ends the run, and too few requests do not count.
     assert_eq!(told(&[(60, 18), (60, 0), (0, 0)], 6_000).0, 0);
     assert_eq!(told(&[(9, 9), (0, 0), (0, 0)], 6_000), (0, 0, 18));
 }
 
-/// One that has ejected a place, or has fallen silent itself, gets no answers there, whatever it got just before.
+/// An edge that has ejected a site or fallen silent counts as getting no responses there, whatever it got just before.
 #[test]
 fn an_edge_gets_answers_by_its_newest_report_alone() {
     let fleet = fleet();
@@ -150,9 +150,9 @@ fn a_slow_edge_is_one_that_does_not_err_and_blame_stops_the_learning() {
     for s in 40..1_000 {
         last = second(s, 400, &[blame]);
     }
-    assert_eq!((last.edges, last.erring, last.slow), (3, 1, 2), "the third errs");
+    assert_eq!((last.edges, last.erring, last.slow), (3, 1, 2), "the third returns errors");
     assert_eq!((last.slow_requests, last.slow_took, last.slow_usual), (1_200, Millis(480_000), Millis(24_000)));
-    // Once it is over, what lasts becomes what is usual.
+    // Once the site is healthy again, the sustained latency becomes the baseline.
     let over = Blame { health: Health::Healthy, ..blame };
     for s in 1_000..2_000 {
         last = second(s, 400, &[over]);
@@ -160,7 +160,7 @@ fn a_slow_edge_is_one_that_does_not_err_and_blame_stops_the_learning() {
     assert_eq!(last.slow, 0);
 }
 
-/// One second of an edge: 100 requests at the place, dealt out to its endpoints as `rows` says: issued, failed, milliseconds each.
+/// One second of an edge's traffic to the site. `rows` gives (issued, failed, milliseconds each) per endpoint.
 fn dealt(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64)]) -> LoadIn {
     let own = fleet.endpoints.iter().enumerate().filter(|(_, e)| (e.service, e.region) == site);
     let row = |((i, _), (issued, errors, ms)): ((usize, &tidegate_domain::Endpoint), &(u64, u64, u64))| {
@@ -184,7 +184,7 @@ fn dealt(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64)]) -> Loa
     LoadIn::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream: 1, classes, endpoints }
 }
 
-/// The first place of the example with four endpoints.
+/// The example's first site, extended to four endpoints.
 fn four() -> (Fleet, Site, Vec<EndpointIx>) {
     let mut fleet = fleet();
     let (service, region) = (fleet.endpoints[0].service, fleet.endpoints[0].region);
@@ -216,8 +216,9 @@ fn an_endpoint_that_fails_is_told_apart_and_not_counted_in_its_place() {
     assert_eq!(told(&one, fleet.revision), (225, 3, vec![(own[1], 3, 30)]));
     assert_eq!(told(&one, tidegate_domain::Revision([9; 32])), (300, 33, vec![]), "another fleet's indexes");
     let most = [(25, 10, 1), (25, 10, 1), (25, 10, 1), (25, 0, 1)];
-    assert_eq!(told(&most, fleet.revision), (300, 90, vec![]), "then it is the place");
-    // It was ejected after three failures each; two words of its siblings are not most of three.
+    assert_eq!(told(&most, fleet.revision), (300, 90, vec![]), "the whole site is failing");
+    // The endpoint was ejected after three failures per edge. In the second case its siblings have too few samples to
+    // compare with.
     assert_eq!(told(&[(40, 0, 1), (3, 3, 1), (40, 0, 1), (40, 0, 1)], fleet.revision).2, [(own[1], 3, 9)]);
     assert_eq!(told(&[(6, 0, 1), (20, 9, 1), (6, 0, 1), (6, 0, 1)], fleet.revision).2, []);
 }
@@ -279,7 +280,7 @@ fn rows_are_bounded() {
     assert_eq!(apart.len(), EndpointTraffic::ALL_MAX.min(places.len() * EndpointTraffic::OF_PLACE_MAX));
 }
 
-/// A fleet with so many services more, of one class each: `s0/all`, `s1/all`, …
+/// A fleet with this many extra services of one class each: `s0/all`, `s1/all`, …
 fn large(services: usize) -> Fleet {
     let mut fleet = fleet();
     let (service, mut class) = (fleet.services[0].clone(), fleet.classes[0].clone());
@@ -292,9 +293,9 @@ fn large(services: usize) -> Fleet {
     fleet
 }
 
-/// `cargo test -p tidegate-controller what_a_thousand -- --ignored --nocapture`
+/// `cargo test -p tidegate-controller thousand_edges -- --ignored --nocapture`
 #[test]
-#[ignore = "it shows a figure, and takes some seconds and hundreds of megabytes for it"]
+#[ignore = "a benchmark that takes seconds and hundreds of megabytes"]
 #[allow(clippy::disallowed_methods)] // it measures real time
 fn what_a_thousand_edges_cost() {
     let (edges, services) = (1_000_u32, 1_000_usize);

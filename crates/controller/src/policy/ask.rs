@@ -1,4 +1,4 @@
-//! The question that a policy is asked, as canonical JSON.
+//! Builds the policy's input document as canonical JSON.
 
 use ring::digest::{SHA256, digest};
 use serde_json::json;
@@ -25,7 +25,7 @@ pub fn question(fleet: &Fleet, class: ClassIx, place: Jurisdiction, kind: MoveKi
     };
     let there = fleet.regions.iter().filter(|r| r.jurisdiction == place && !r.vantage_only);
     let providers: BTreeSet<&str> = there.map(|r| fleet.providers[r.provider.at()].name.as_str()).collect();
-    // Written in alphabetical order: whether serde_json sorts or keeps the order, the bytes are the same.
+    // Keys are in alphabetical order, so the bytes are the same whether or not serde_json sorts them.
     json!({
         "class": of.name.as_str(),
         "client_can_set": of.client_can_set,
@@ -39,7 +39,7 @@ pub fn question(fleet: &Fleet, class: ClassIx, place: Jurisdiction, kind: MoveKi
     .to_string()
 }
 
-/// SHA-256 of a question's bytes.
+/// SHA-256 of an input document.
 pub(crate) fn hash(question: &str) -> [u8; 32] {
     let mut hash = [0_u8; 32];
     hash.copy_from_slice(digest(&SHA256, question.as_bytes()).as_ref());

@@ -1,4 +1,4 @@
-//! A set of Rego texts, compiled once. Owns what is refused at load, the bundle's hash and the one engine.
+//! Compiles a set of Rego files into a bundle: load-time validation, the bundle hash, and cached evaluation.
 
 use crate::policy::purity::{forbidden, too_deep};
 use crate::policy::recursion::recursive;
@@ -13,58 +13,58 @@ use std::time::Duration;
 use thiserror::Error;
 use tidegate_domain::PolicyAnswer;
 
-/// Most bytes of all files of a bundle together.
+/// Maximum total bytes of a bundle's files.
 pub const SIZE_MAX_BYTES: usize = 256 << 10;
-/// Longest one evaluation may take, in milliseconds of wall clock. A policy that hits this counts as failed; the answer
-/// that then stands is recorded, because the clock cannot be replayed.
+/// Wall-clock limit of one evaluation, in milliseconds. Exceeding it is a failure. The fallback answer is recorded,
+/// because timing cannot be replayed.
 pub const EVALUATION_MAX_MS: u64 = 100;
-/// Most answers that are kept; beyond, the oldest half by hash is forgotten and asked again.
+/// Maximum cached answers. When the cache is full, the lower half by hash is evicted.
 const KEPT_MAX: usize = 1 << 18;
-/// Deepest nesting of brackets: the parser tries each bracket in two ways, so its time doubles with every level.
+/// Maximum bracket nesting. The parser tries each bracket in two ways, so its time doubles with every level.
 const NESTING_MAX: usize = 12;
-/// The rule that is asked.
+/// The rule that is evaluated.
 pub(crate) const RULE: &str = "data.tidegate.residency.decision";
 /// The package that must declare it.
 const PACKAGE: &str = "data.tidegate.residency";
 
-/// Why a bundle was refused. Nothing was changed; trying again helps only with other texts.
+/// Why a bundle was rejected. Retrying with the same files will not help.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PolicyError {
-    /// There is no text at all.
+    /// The bundle has no files.
     #[error("the bundle has no file; name at least one under `spec.files` of a document of kind Policy")]
     Empty,
-    /// The texts are too long together.
+    /// The files are too large in total.
     #[error("the bundle has {bytes} bytes, more than {SIZE_MAX_BYTES}; shorten it")]
     TooLarge {
-        /// How many bytes.
+        /// Total size.
         bytes: usize,
     },
-    /// A text uses what is not a function of the question.
+    /// A file uses an impure builtin.
     #[error("{file}:{line}: `{name}` is refused; an answer must depend on the question alone")]
     Impure {
-        /// Path of the text.
+        /// Path of the file.
         file: String,
         /// Line, from 1.
         line: usize,
         /// The name that was used.
         name: String,
     },
-    /// A text is no Rego, or uses what does not exist.
+    /// A file is not valid Rego, or refers to something undefined.
     #[error("{file}:{line}: {message}")]
     Compile {
-        /// Path of the text, empty where the fault is of all together.
+        /// Path of the file. Empty if the error concerns the whole bundle.
         file: String,
         /// Line, from 1; 0 where it is not known.
         line: usize,
-        /// The compiler's words.
+        /// The compiler's error message.
         message: String,
     },
-    /// No text declares the rule that is asked.
+    /// No file declares the decision rule.
     #[error("no file declares `decision` in `package tidegate.residency`")]
     NoDecision,
 }
 
-/// Compiled policy. Cheap to ask again: answers are kept by the question's hash for as long as the bundle lives.
+/// A compiled policy. Answers are cached by input hash for the bundle's lifetime.
 pub struct Bundle {
     hash: [u8; 32],
     files: Vec<(String, String)>,
@@ -83,14 +83,14 @@ impl fmt::Debug for Bundle {
     }
 }
 
-/// What one evaluation gave.
+/// The result of one evaluation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Asked {
     /// Evaluated now.
     Fresh(PolicyAnswer),
-    /// Known from before.
+    /// Served from the cache.
     Kept(PolicyAnswer),
-    /// Threw, gave nothing, or gave nonsense.
+    /// Evaluation failed, or its result was undefined or malformed.
     Failed(String),
 }
 
@@ -98,7 +98,7 @@ impl Bundle {
     /// Compiles `files`, given as (path, text) in any order.
     ///
     /// # Errors
-    /// When the texts are empty, too long, impure, no Rego, or do not declare the rule that is asked.
+    /// When the files are empty, too large, impure or invalid Rego, or do not declare the decision rule.
     pub fn compile(mut files: Vec<(String, String)>) -> Result<Self, PolicyError> {
         files.sort();
         let (mut engine, packages) = engine(&files)?;
@@ -123,7 +123,7 @@ impl Bundle {
         &self.files
     }
 
-    /// Asks one question, given as JSON with its hash.
+    /// Evaluates one JSON input, given with its hash.
     pub(crate) fn ask(&self, question: &str, question_hash: [u8; 32]) -> Asked {
         // A poisoned lock means a panic inside the engine: its memory is rebuilt by the next `set_input`.
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
@@ -143,7 +143,7 @@ impl Bundle {
     }
 }
 
-/// Checks and parses `files` into an engine with every bound set; beside it the package of each file.
+/// Validates and parses `files` into an engine with all limits set. Also returns each file's package.
 pub(crate) fn engine(files: &[(String, String)]) -> Result<(Engine, Vec<String>), PolicyError> {
     let bytes: usize = files.iter().map(|(name, text)| name.len() + text.len()).sum();
     if files.is_empty() {
@@ -190,7 +190,7 @@ fn hash(files: &[(String, String)]) -> [u8; 32] {
     hash
 }
 
-/// The compiler's message, taken apart: a line `--> file:line:column`, then the text with a mark, then `error: …`.
+/// Parses the compiler's message: a line `--> file:line:column`, the marked source, then `error: …`.
 pub(crate) fn refused(message: &str) -> PolicyError {
     let place = message.lines().find_map(|l| l.trim().strip_prefix("--> "));
     let mut parts = place.unwrap_or_default().rsplitn(3, ':');

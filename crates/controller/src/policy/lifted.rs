@@ -1,9 +1,10 @@
-//! What one policy denied and the next allows.
+//! Finds the moves that one policy denied and the next allows.
 
 use std::collections::BTreeSet;
 use tidegate_domain::{Fleet, Jurisdiction, Mask, MoveKind};
 
-/// A sentence for each denial that ends. What the configuration itself newly permits is not among them: that is told with it.
+/// Describes each denial that ends. Moves newly permitted by the configuration itself are left out, because its own
+/// diff reports them.
 #[must_use]
 pub fn lifted(old: (&Fleet, &Mask), new: (&Fleet, &Mask)) -> Vec<String> {
     let (denied, allowed) = (answered(old, false), answered(new, true));

@@ -1,30 +1,32 @@
-//! From a bundle and a fleet to the whole mask. Owns the rule for failures: the last answer of the same bundle stands,
-//! without one the move is denied; and the intersection with the configuration, last and always.
+//! Builds the mask from a bundle and a fleet.
+//!
+//! When evaluation fails, the same bundle's last answer applies, or else the move is denied. Every answer is then
+//! intersected with the configuration.
 
 use crate::policy::ask::{hash, question};
 use crate::policy::bundle::{Asked, Bundle};
 use std::collections::BTreeSet;
 use tidegate_domain::{ClassIx, Fleet, Jurisdiction, Mask, MoveKind, PolicyAnswer};
 
-/// Where an answer of the log came from.
+/// The source of a logged answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// Evaluated now.
     Evaluated,
-    /// Evaluation failed; the last mask's answer stands.
+    /// Evaluation failed, and the previous mask's answer applies.
     LastAnswer,
     /// Evaluation failed and there was no answer before: denied.
     Denied,
 }
 
-/// One decision of policy. An answer that was kept from before is not logged anew.
+/// One policy decision. Cached answers are not logged again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecisionLogEntry {
-    /// SHA-256 of the bundle that was asked.
+    /// SHA-256 of the bundle.
     pub bundle: [u8; 32],
     /// SHA-256 of `input`.
     pub input_hash: [u8; 32],
-    /// The question, canonical JSON.
+    /// The input, as canonical JSON.
     pub input: String,
     /// `service/class`.
     pub class: String,
@@ -32,15 +34,14 @@ pub struct DecisionLogEntry {
     pub place: Jurisdiction,
     /// The kind of move.
     pub kind: MoveKind,
-    /// The answer as it stands in the mask.
+    /// The answer in the mask.
     pub answer: PolicyAnswer,
-    /// Where it came from.
     pub origin: Origin,
     /// Policy allowed what the configuration forbids; the configuration won.
     pub widening_refused: bool,
 }
 
-/// One question that policy failed to answer.
+/// An input that the policy failed to evaluate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EvaluationFault {
     /// `service/class`.
@@ -49,30 +50,31 @@ pub struct EvaluationFault {
     pub place: Jurisdiction,
     /// The kind of move.
     pub kind: MoveKind,
-    /// SHA-256 of the question.
+    /// SHA-256 of the input.
     pub input_hash: [u8; 32],
-    /// What went wrong, with file and line where known.
+    /// The error, with file and line where known.
     pub what: String,
-    /// Whether the last mask's answer stands; else the move is denied.
+    /// Whether the previous mask's answer applies. Otherwise the move is denied.
     pub stands: bool,
 }
 
-/// A whole mask and how it came about.
+/// A complete mask with its decision log and errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MaskOutcome {
     /// One answer per class, country of a serving region and kind of move.
     pub mask: Mask,
-    /// What was decided now, in the mask's order.
+    /// New decisions, in the mask's order.
     pub decisions: Vec<DecisionLogEntry>,
-    /// What failed. At load any fault refuses the revision; at run time it is an alarm.
+    /// Evaluation errors. At load any error rejects the revision. At run time it raises an alarm.
     pub faults: Vec<EvaluationFault>,
 }
 
 impl Bundle {
-    /// Asks for every (class, country of a serving region, kind of move) of `fleet`.
+    /// Evaluates every (class, country of a serving region, kind of move) of `fleet`.
     ///
-    /// `previous` must be a mask of the same fleet revision: its class indexes are read. Where evaluation fails, its
-    /// answer stands if this very bundle gave it, narrowed to the fleet's permitted sets; else the move is denied.
+    /// `previous` must be for the same fleet revision, because its class indexes are used. If evaluation fails, the
+    /// previous answer applies, narrowed to the fleet's permitted sets, provided that it came from this bundle.
+    /// Otherwise the move is denied.
     #[must_use]
     pub fn mask(&self, fleet: &Fleet, previous: Option<&Mask>) -> MaskOutcome {
         let bundle = self.hash();

@@ -1,8 +1,8 @@
-//! Residency policy in Rego, in process: texts in, a [`Mask`] out, with a log of what was decided and by which bundle.
+//! Evaluates residency policy in Rego, in process. Takes policy sources and produces a [`Mask`] with a decision log.
 //!
-//! Owns compilation, the question's form, the keeping of answers and the rule for a policy that fails. Refuses IO (texts
-//! are handed in), impure builtins, floats in the question, and to widen: every answer is intersected with the fleet's
-//! permitted sets. The question and the answer are documented in `config/policy/README.md` and at [`question`].
+//! The crate does no I/O, rejects impure builtins, and puts no floats in the input. Policy can only narrow: every
+//! answer is intersected with the fleet's permitted sets. Input and output are documented in `config/policy/README.md`
+//! and at [`question`].
 //!
 //! [`Mask`]: tidegate_domain::Mask
 

@@ -1,7 +1,7 @@
-//! Names that a policy may not use: what reads the clock, the network, randomness or the machine. An answer must be a
-//! function of the question, else it could neither be kept nor replayed.
+//! Rejects builtins that read the clock, the network, randomness or the host. An answer must depend only on its input,
+//! so that it can be cached and replayed.
 
-/// Heads and, where only one function of a family is impure, its member.
+/// Forbidden namespaces, with the function name if only one function in the namespace is impure.
 const FORBIDDEN: [(&str, Option<&str>); 7] = [
     ("rand", None),
     ("http", None),
@@ -38,12 +38,12 @@ fn family(head: &str, rest: &str) -> Option<String> {
     let (_, member) = FORBIDDEN.iter().find(|(h, _)| *h == head)?;
     let rest = rest.strip_prefix(['.', '['])?.trim_start();
     let called: String = rest.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
-    // `net["lookup_ip_addr"]`: the string was blanked, so an empty name is suspected.
+    // In `net["lookup_ip_addr"]` the string was blanked, so treat an empty name as a match.
     let hit = member.is_none_or(|m| called == m || called.is_empty());
     hit.then(|| if called.is_empty() { head.to_owned() } else { format!("{head}.{called}") })
 }
 
-/// The line on which brackets first stand deeper than `most`.
+/// Returns the first line where brackets nest deeper than `most`.
 pub(crate) fn too_deep(text: &str, most: usize) -> Option<usize> {
     let mut depth = 0_usize;
     code_of(text)
@@ -61,7 +61,7 @@ pub(crate) fn too_deep(text: &str, most: usize) -> Option<usize> {
         .map(|at| at + 1)
 }
 
-/// `text` with comments and the insides of strings blanked; lines stay where they are.
+/// Returns `text` with comments and string contents blanked, preserving line numbers.
 pub(crate) fn code_of(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();

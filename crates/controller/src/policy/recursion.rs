@@ -1,12 +1,12 @@
-//! Functions that call themselves, directly or by others. Rego forbids them; the engine finds a rule that needs itself,
-//! but follows a function until the stack ends, and with it the process. So they are refused at load.
+//! Rejects directly or indirectly recursive functions at load. Rego forbids them, but the engine only detects recursive
+//! rules: a recursive function overflows the stack and aborts the process.
 
 use crate::policy::purity::code_of;
 use regorus::Engine;
 use regorus::unstable::{Rule, RuleHead};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A function that can come to call itself: its file, line and name.
+/// Returns the file, line and name of a recursive function, if there is one.
 pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> {
     let mut places: BTreeMap<String, (String, usize)> = BTreeMap::new();
     let mut called: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -20,7 +20,7 @@ pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> 
             let Some(name) = words(refr.span().text()).pop().map(|w| w.text) else { continue };
             let file = module.package.span.source.get_path().clone();
             places.entry(name.clone()).or_insert((file.to_string(), span.line as usize));
-            // The head's own `name(` is no call: what follows the first parenthesis is.
+            // Skip the head's own `name(`, which is not a call.
             let body = span.text().split_once('(').map_or("", |t| t.1);
             let calls = words(body).into_iter().filter(|w| w.calls).map(|w| w.text);
             called.entry(name).or_default().extend(calls);
@@ -42,12 +42,12 @@ pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> 
 
 struct Word {
     text: String,
-    /// A parenthesis follows, or `as` stands before (`with f as g` calls g).
+    /// Whether it is followed by a parenthesis or preceded by `as` (`with f as g` calls g).
     calls: bool,
 }
 
 fn words(text: &str) -> Vec<Word> {
-    // `data.p["f"](x)` calls f: a name in brackets is a word like another.
+    // `data.p["f"](x)` calls f, so treat a name in brackets as an identifier.
     let code = code_of(&text.replace("[\"", "[ ").replace("\"]", " ]"));
     let bytes = code.as_bytes();
     let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
@@ -57,7 +57,7 @@ fn words(text: &str) -> Vec<Word> {
         if length > 0 {
             let rest = code[at + length..].trim_start_matches(|c: char| c.is_whitespace() || c == ']');
             let after_as = found.last().is_some_and(|w| w.text == "as");
-            // Past `as` a whole path follows; each of its parts counts as called.
+            // A path may follow `as`, and each of its parts counts as called.
             let in_path = found.last().is_some_and(|w| w.calls) && code[..at].trim_end().ends_with('.');
             let calls = rest.starts_with('(') || after_as || in_path;
             found.push(Word { text: code[at..at + length].to_owned(), calls });

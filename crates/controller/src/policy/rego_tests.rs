@@ -4,31 +4,31 @@ use crate::policy::bundle::{Bundle, PolicyError, RULE, engine, refused};
 use regorus::Value;
 use std::collections::BTreeSet;
 
-/// How one Rego test ended.
+/// The result of one Rego test.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TestOutcome {
     /// Path of the rule, `data.tidegate.residency_test.test_x`.
     pub name: String,
     /// Whether it was true.
     pub passed: bool,
-    /// What it was instead; empty where it passed.
+    /// The actual result on failure. Empty if the test passed.
     pub what: String,
 }
 
 /// Runs every `test_*` rule of `tests`, given as (path, text), against `bundle`; sorted by name.
 ///
 /// # Errors
-/// When the texts of the tests are refused, as a bundle's are, or two tests have one name. Nothing was run.
+/// When the test files fail bundle validation, or two tests share a name. Nothing is run.
 pub fn run_tests(bundle: &Bundle, tests: &[(String, String)]) -> Result<Vec<TestOutcome>, PolicyError> {
     let mut files = bundle.files().to_vec();
-    // A file that is both policy and test stands in the bundle already.
+    // A file that is both policy and test is already in the bundle.
     files.extend(tests.iter().filter(|t| !bundle.files().contains(t)).cloned());
     files.sort();
     let (mut engine, _) = engine(&files)?;
     let compiled = engine.compile_with_entrypoint(&RULE.into()).map_err(|e| refused(&e.to_string()))?;
     let is_test = |path: &&String| path.rsplit('.').next().is_some_and(|last| last.starts_with("test_"));
     let names: BTreeSet<String> = compiled.get_rules().keys().filter(is_test).cloned().collect();
-    // Rego joins rules of one name by "or": the one that passes would hide the one that fails.
+    // Rego ORs rules of the same name, so a passing test would hide a failing one.
     if let Some((name, again)) =
         names.iter().find_map(|name| Some((name, compiled.get_rules().get(name)?.get(1)?.span())))
     {

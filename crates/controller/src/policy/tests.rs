@@ -1,4 +1,4 @@
-//! The shipped policy, policies that fail in every way, and the mask's rules.
+//! Tests the shipped policy, every way in which a policy can fail, and the mask's rules.
 
 use super::*;
 use proptest::prelude::*;
@@ -92,7 +92,7 @@ fn the_shipped_policy_follows_the_permitted_sets() {
     let (fleet, bundle) = (fleet(), bundle(SHIPPED));
     let out = bundle.mask(&fleet, None);
     assert_eq!(out.faults, []);
-    // 2 classes × 3 countries × 3 kinds: NL is asked once though two regions stand there.
+    // 2 classes × 3 countries × 3 kinds. NL is evaluated once although it has two regions.
     assert_eq!((out.mask.answers.len(), out.decisions.len()), (18, 18));
     for kind in MoveKind::ALL {
         for place in ["DE", "NL", "BE"] {
@@ -140,7 +140,7 @@ fn answers_are_kept_by_question_and_not_logged_twice() {
     let again = bundle.mask(&fleet, Some(&first.mask));
     assert_eq!(again.mask, first.mask);
     assert_eq!(again.decisions, []);
-    // A fact of one class changes: only its nine questions are asked.
+    // When one class changes, only its nine inputs are evaluated.
     fleet.classes[0].priority = 1;
     assert_eq!(bundle.mask(&fleet, None).decisions.len(), 9);
 }
@@ -186,7 +186,7 @@ fn a_bundle_that_cannot_be_asked_is_refused_at_load() {
     assert!(Bundle::compile(Vec::new()).is_err());
     let syntax = refused(&rules("decision := {"));
     assert!(syntax.starts_with("residency.rego:"), "{syntax}");
-    // What the compiler leaves to evaluation is a fault of the first mask, which a load refuses as well.
+    // Errors that the compiler leaves to evaluation appear in the first mask, which also fails the load.
     for late in ["{\"allow\": x, \"reason\": \"\"}", "{\"allow\": no_such_function(1), \"reason\": \"\"}"] {
         if let Ok(bundle) = Bundle::compile(files(&rules(&format!("decision := {late}")))) {
             let out = bundle.mask(&fleet(), None);
@@ -202,7 +202,7 @@ fn a_bundle_that_cannot_be_asked_is_refused_at_load() {
     assert!(refused(&format!("{SHIPPED}#{}", "x".repeat(SIZE_MAX_BYTES))).contains("shorten it"));
 }
 
-/// Policies that fail when they are asked about BE, and their complaint.
+/// Policies that fail for BE, each with its expected error.
 fn failing() -> Vec<(String, &'static str)> {
     let but = |answer: &str| {
         rules(&format!(
@@ -258,10 +258,10 @@ fn the_last_answer_stands_but_only_narrows() {
         assert!(out.faults.iter().all(|f| f.stands), "{text}");
         for kind in MoveKind::ALL {
             assert!(out.mask.allows(ClassIx(1), law("BE"), kind), "{text}");
-            // The mask before allowed it, the configuration never did.
+            // The previous mask allowed it, but the configuration never did.
             assert!(!out.mask.allows(ClassIx(0), law("BE"), kind), "{text}");
         }
-        // Another bundle's answers are nobody's.
+        // Answers from another bundle are ignored.
         before.bundle = [7; 32];
         assert!(!bundle.mask(&fleet, Some(&before)).mask.allows(ClassIx(1), law("BE"), MoveKind::Safety), "{text}");
     }
@@ -308,7 +308,7 @@ fn recursion_is_a_fault_not_a_crash() {
     let function = rules("f(x) := f(x)\n\ndecision := {\"allow\": f(1), \"reason\": \"\"}");
     let refused = Bundle::compile(files(&function)).expect_err("recursive").to_string();
     assert_eq!(refused, "residency.rego:5: `f` can come to call itself; Rego knows no recursion");
-    // A rule that needs itself is found by the engine, at load or when it is asked.
+    // The engine detects a recursive rule itself, at load or at evaluation.
     let rule = rules("a := b\n\nb := a\n\ndecision := {\"allow\": a, \"reason\": \"\"}");
     match Bundle::compile(files(&rule)) {
         Err(error) => assert!(!error.to_string().is_empty()),
@@ -341,7 +341,7 @@ fn an_evaluation_is_fast() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
-    /// Whatever a policy answers and whatever stood before, nothing outside a permitted set is ever allowed.
+    /// No policy answer or previous mask can allow anything outside a permitted set.
     #[test]
     fn no_policy_and_no_memory_widens(allowed in prop::collection::btree_set(0_usize..3, 0..4), broken in 0_usize..3,
         before in any::<bool>()) {

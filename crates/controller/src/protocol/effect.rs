@@ -1,93 +1,92 @@
-//! What the shell must do. Effects of one input are run in order.
+//! Effects that the I/O task executes for the controller. The effects of one input run in order.
 
 use crate::protocol::input::Ticket;
 use std::sync::Arc;
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Wall};
 use tidegate_store::record::{BlobHash, Driver};
 
-/// One thing to do.
+/// An action for the I/O task.
 #[derive(Debug)]
 pub enum Effect {
-    /// Write in one transaction, then answer with `Input::Stored`. At most one is under way.
+    /// Write in one transaction, then reply with `Input::Stored`. At most one write is in flight.
     Persist {
-        /// Names it.
+        /// Identifies the write.
         number: u64,
-        /// Revision of [`crate::keys::END`] that must still hold, else nothing is written; 0: the key must not be there.
+        /// Expected revision of [`crate::keys::END`]. Nothing is written if it differs. 0 means that the key must not
+        /// exist.
         end_revision: u64,
-        /// Written together.
+        /// Keys and values, written atomically.
         puts: Vec<(String, Vec<u8>)>,
-        /// Blobs to write first; content-addressed, so that a left-over one does no harm.
+        /// Blobs to write first. They are content-addressed, so orphans are harmless.
         blobs: Vec<(BlobHash, Vec<u8>)>,
         /// Safety moves may use the reserve of a full disk.
         safety: bool,
-        /// The term that must still stand, where several servers share the store.
+        /// The term that must still be current, when several servers share the store.
         term: Option<u64>,
     },
-    /// Read [`crate::keys::END`] and the revision that wrote it, then answer with `Input::Head`: a write got no clear
-    /// answer, and nothing goes on before it is known whether it was kept.
+    /// Read [`crate::keys::END`] and its revision, then reply with `Input::Head`. Resolves a write with an unknown
+    /// outcome, which blocks all further writes.
     ReadHead {
         /// `Persist::number` of that write.
         number: u64,
     },
-    /// Translate and publish to all subscribers. Ends a trial.
+    /// Translate the plan and publish it to all subscribers. Ends any canary.
     Publish {
-        /// Whose indexes the plan uses.
+        /// The fleet that the plan's indexes refer to.
         fleet: Arc<Fleet>,
         /// The committed plan.
         plan: Arc<Plan>,
-        /// Its generation: the tag of the snapshot.
+        /// The plan's generation, used to tag the snapshot.
         generation: u64,
-        /// The decision it comes from.
+        /// The decision that produced it.
         decision: u64,
     },
-    /// Serve one edge another plan than all others, until the next [`Self::Publish`]. None: nobody any more.
+    /// Serve a canary plan to one edge until the next [`Self::Publish`]. `None` ends the canary.
     Try(Option<Trial>),
-    /// Hand the target lists of a new revision to the probers.
+    /// Send the target lists of a new revision to the probers.
     Targets(Arc<Fleet>),
-    /// Tell followers of events; already in the journal, or about to be.
+    /// Notify event subscribers. The event is already in the journal, or about to be.
     Tell(Told),
-    /// All edges hold the plan of a decision: for the metrics.
+    /// All edges have acknowledged a decision's plan. Used for metrics.
     Acked {
-        /// Which.
+        /// Decision id.
         decision: u64,
-        /// After the cycle that made it.
+        /// Time since the cycle that made the decision.
         after: Millis,
     },
-    /// Something that lived is found down or gray: for the metrics.
+    /// A healthy subject was found down or gray. Used for metrics.
     Detected(Detected),
-    /// Answer a person.
+    /// Reply to an operator's command.
     Answer {
-        /// Whose question.
+        /// Identifies the command.
         ticket: Ticket,
-        /// The answer.
         answer: Result<Answer, Denial>,
     },
-    /// Take over from a driver that has fallen silent, or yields: one transaction that writes the end of the journal anew. Answer with
-    /// `Input::Led`.
+    /// Take over from a leader that is silent or stepping down, in one transaction that rewrites the journal end. Reply
+    /// with `Input::Led`.
     Lead {
-        /// What must still hold, and the term above which the next one is.
+        /// Preconditions for the takeover, and the term that the new one must exceed.
         seen: Claim,
-        /// For the new row.
+        /// This server's identity for the new leader row.
         me: Identity,
     },
-    /// Write the driver's row if its term still stands, and answer with `Input::Beaten`.
+    /// Write the leader row if its term is still current, then reply with `Input::Beaten`.
     Beat {
-        /// Names the question.
+        /// Identifies the heartbeat.
         number: u64,
-        /// The row.
         row: Driver,
     },
-    /// This server has lost its term and follows: read the driver's row and what stands, as at a start, and answer with
-    /// `Input::Driver` and `Input::Followed`.
+    /// This server lost its term and is now a follower. Read the leader row and the persisted state as at startup, then
+    /// reply with `Input::Driver` and `Input::Followed`.
     Follow,
-    /// Another server has taken the store that this one had alone: stop deciding.
+    /// Another server has taken over this standalone server's store. Stop deciding.
     Stop {
-        /// In words.
+        /// Human-readable reason.
         why: String,
     },
 }
 
-/// What a server is called, and where people ask it.
+/// A server's name and operator API address.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Identity {
     /// Its name, unique among the servers of a store.
@@ -96,70 +95,71 @@ pub struct Identity {
     pub api: String,
 }
 
-/// On what a wish to take over is built.
+/// Preconditions of a takeover attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Claim {
-    /// The revision that must still be the one of the driver's row; 0: there must be none; none: whatever it is, for the driver yields.
+    /// Expected revision of the leader row. 0 means that it must be absent. `None` accepts any, because the leader is
+    /// stepping down.
     pub row: Option<u64>,
-    /// The highest term that was ever seen: a store that was emptied has forgotten it, and who had it may still write.
+    /// The highest term ever seen. A wiped store has lost it, and its holder may still write.
     pub above: u64,
 }
 
-/// How long a finding took.
+/// Detection latency of one failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Detected {
-    /// `provider`, `region`, `endpoint`; a service in a region: `place`; a region that one side does not reach: `path`.
+    /// `provider`, `region`, `endpoint`, `place` (a service in a region) or `path` (a region unreachable from one
+    /// side).
     pub kind: &'static str,
     /// `down` or `gray`.
     pub found: &'static str,
     /// `probers` or `edges`.
     pub by: &'static str,
-    /// Since vantages of two providers, two vantages near the clients of a path, or two edges have agreed on it. Who could not
-    /// vote then does not count.
+    /// Time since the failure was first seen by vantages in two providers, two vantages near a path's clients, or two
+    /// edges. Those ineligible to vote at the time do not count.
     pub after: Millis,
 }
 
-/// What one edge tries.
+/// The plan served to a canary edge.
 #[derive(Debug, Clone)]
 pub struct Trial {
-    /// The rollout.
+    /// Rollout id.
     pub id: u64,
     /// The edge's name.
     pub edge: String,
     /// Its client group.
     pub group: String,
-    /// Whose indexes the plan uses.
+    /// The fleet that the plan's indexes refer to.
     pub fleet: Arc<Fleet>,
-    /// The plan.
     pub plan: Arc<Plan>,
 }
 
 impl Trial {
-    /// Names what the edge is served, beside what the groups are, which are called by their names.
+    /// Names the canary's snapshot variant. Regular variants are named after their group.
     #[must_use]
     pub fn variant(&self) -> String {
         format!("{}/rollout-{}", self.group, self.id)
     }
 }
 
-/// An event for followers and the log.
+/// An event for subscribers and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
-    /// Journal sequence: where it stands, or will stand if the write under way is kept; 0 if it stands nowhere.
+    /// Journal sequence, provisional until the pending write is durable. 0 if the event is not journalled.
     pub sequence: u64,
-    /// When.
+    /// Wall-clock time.
     pub at: Wall,
-    /// When, for measurements on this machine.
+    /// Monotonic time, for local measurements.
     pub mono: Mono,
-    /// Its decision.
+    /// The related decision.
     pub decision: Option<u64>,
     /// `verdict`, `decision`, `acked`, ...
     pub kind: &'static str,
-    /// What it is about.
+    /// The event's subject.
     pub about: String,
-    /// Who.
+    /// The actor that caused it.
     pub by: Option<String>,
-    /// In a sentence.
+    /// Human-readable description.
     pub text: String,
 }
 
@@ -168,9 +168,9 @@ pub struct Told {
 pub struct Answer {
     /// Id of a drain or of a rollout; 0 otherwise.
     pub id: u64,
-    /// What happens, in sentences.
+    /// Human-readable description of the result.
     pub sentences: Vec<String>,
-    /// Shares now and at the end, where the request moves traffic.
+    /// The current and final plans, if the request moves traffic.
     pub plans: Option<(Arc<Plan>, Arc<Plan>)>,
     /// Whether anything changed.
     pub changed: bool,
@@ -189,50 +189,49 @@ impl Answer {
 /// Why a request was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DenialKind {
-    /// Nothing of that name.
+    /// No object has that name.
     NotFound,
-    /// The request makes no sense as it is.
+    /// The request is invalid.
     BadRequest,
-    /// A safety rule would break.
+    /// The request would violate a safety rule.
     Unsafe,
-    /// A wider drain stands over what is to be restored.
+    /// A broader drain covers the location to restore.
     Covered,
-    /// Too many stand already.
+    /// Too many are already active.
     TooMany,
-    /// The plan that it leads to did not pass the independent check.
+    /// The resulting plan failed the independent check.
     Checker,
     /// A reload would drop a class or too many endpoints.
     Removes,
-    /// Another configuration was taken since this one was compared.
+    /// Another configuration was applied since this one was compared.
     Raced,
-    /// Another configuration is being tried.
+    /// Another configuration's canary is running.
     OnTrial,
-    /// No edge can try a configuration.
+    /// No edge is available as a canary.
     NobodyTries,
-    /// A loss would have no authorised plan.
+    /// Some failure would have no authorised plan.
     Gap,
     /// The store is full.
     Full,
     /// The store did not answer.
     Unavailable,
-    /// Not loaded yet.
+    /// The store is not loaded yet.
     NotReady,
-    /// This server follows: another one decides.
+    /// This server is a follower.
     Follows,
 }
 
 /// A refused request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denial {
-    /// Of what kind.
     pub kind: DenialKind,
-    /// Why.
+    /// The reason.
     pub why: String,
-    /// What would lift it.
+    /// The remedy.
     pub lift: String,
-    /// Single faults.
+    /// Individual errors.
     pub details: Vec<String>,
-    /// The operator API of the server that can say yes.
+    /// Operator API address of the server that can accept the request.
     pub elsewhere: Option<String>,
 }
 

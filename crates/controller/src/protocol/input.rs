@@ -1,4 +1,4 @@
-//! Everything that can happen to the controller: one closed enum. Stamped by the shell, never here.
+//! The controller's inputs, as one closed enum. The I/O task supplies the timestamps.
 
 use crate::policy::Bundle;
 use std::hash::Hash;
@@ -9,7 +9,7 @@ use tidegate_domain::{
 };
 use tidegate_store::record::{BlobHash, CommittedPlan, Decision, Driver, KeptBooks, Link, NamedIntents, Rollout};
 
-/// Both clocks, read once per input by the shell.
+/// Both clocks, read once per input by the I/O task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
     /// For deadlines.
@@ -18,39 +18,38 @@ pub struct Now {
     pub wall: Wall,
 }
 
-/// Names one question, so that its answer finds the way back.
+/// Identifies a command so that its reply can be routed back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// A vantage report as gossip delivered it: by names, of whatever revision.
+/// A vantage report as delivered by gossip: identified by name, for any fleet revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReportIn {
-    /// Vantage's name.
     pub vantage: String,
-    /// Start of its process.
+    /// Identifies the prober's process start.
     pub incarnation: u64,
-    /// Rises within an incarnation.
+    /// Increases within an incarnation.
     pub sequence: u64,
-    /// `Revision::short` of the list that its indexes mean.
+    /// `Revision::short` of the target list that the indexes refer to.
     pub revision: u64,
-    /// Of itself.
+    /// The prober's own health.
     pub own: VantageSelf,
     /// By target index.
     pub targets: Vec<TargetState>,
     /// By target index.
     pub rtt: Vec<RttClass>,
-    /// Why targets are not well, by rising target index, where it is known.
+    /// Known causes of unhealthy targets, in ascending target index.
     pub causes: Vec<(u32, Cause)>,
 }
 
-/// What an edge says of its load; by our names, whatever the wire calls them.
+/// An event on an edge's load report stream, using fleet names instead of wire names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoadIn {
-    /// A stream of reports was admitted; nothing is reported yet.
+    /// A report stream was accepted. Nothing has been reported yet.
     Opened {
         /// The edge's name.
         edge: String,
-        /// Number of the stream: rises with every one.
+        /// Stream number, increasing with each new stream.
         stream: u64,
     },
     /// One report.
@@ -59,18 +58,18 @@ pub enum LoadIn {
         edge: String,
         /// Its client group.
         group: String,
-        /// Number of the stream.
+        /// Stream number.
         stream: u64,
-        /// Classes with any count.
+        /// Classes with a non-zero count.
         classes: Vec<ClassLoad>,
-        /// The same by endpoint.
+        /// The same counts by endpoint.
         endpoints: EndpointLoads,
     },
     /// The stream ended.
     Gone {
         /// The edge's name.
         edge: String,
-        /// Number of the stream.
+        /// Stream number.
         stream: u64,
     },
 }
@@ -80,194 +79,191 @@ pub enum LoadIn {
 pub struct ClassLoad {
     /// `payroll/eu`.
     pub class: String,
-    /// What the counts cover.
+    /// The interval that the counts cover.
     pub interval: Millis,
     /// Requests that the edge shed.
     pub dropped: u64,
-    /// By place.
+    /// Counts by region.
     pub places: Vec<PlaceLoad>,
 }
 
-/// What a load report says of single endpoints, where the edge tells them apart.
+/// Per-endpoint counts in a load report, if the edge provides them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EndpointLoads {
-    /// The fleet revision that gives the indexes their meaning.
+    /// The fleet revision that the indexes refer to.
     pub revision: Revision,
     /// An endpoint may have several rows: one per class.
     pub rows: Vec<EndpointLoad>,
 }
 
-/// One endpoint of a load report; each count is as in [`PlaceLoad`], where it is counted too.
+/// One endpoint in a load report. Its requests are also counted in [`PlaceLoad`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndpointLoad {
-    /// Which.
     pub endpoint: EndpointIx,
-    /// Requests sent there.
+    /// Requests sent.
     pub issued: u64,
-    /// Those that failed there.
+    /// Requests that failed.
     pub errors: u64,
-    /// Good answers that the edge timed.
+    /// Successful responses that the edge timed.
     pub timed: u64,
-    /// What these took together.
+    /// Total latency of the timed responses.
     pub took: Millis,
 }
 
-/// One place of a class in a load report.
+/// One region of a class in a load report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlaceLoad {
     /// `aws/us-east-1`.
     pub region: String,
-    /// Requests sent there, those included that are a second try.
+    /// Requests sent, including retries.
     pub issued: u64,
-    /// Of all, those that failed there.
+    /// Requests that failed.
     pub errors: u64,
-    /// Unfinished.
+    /// Requests in flight.
     pub open: u64,
-    /// Good answers that the edge timed.
+    /// Successful responses that the edge timed.
     pub timed: u64,
-    /// What these took together, each to its head.
+    /// Total time to response headers of the timed responses.
     pub took: Millis,
 }
 
-/// A fleet, ready to be taken: validated by `config`, its policy compiled by `policy`.
+/// A configuration ready to apply: validated by `config`, with its policy compiled by `policy`.
 #[derive(Debug, Clone)]
 pub struct Candidate {
-    /// The fleet.
     pub fleet: Arc<Fleet>,
     /// Its policy.
     pub bundle: Arc<Bundle>,
-    /// The documents it came from, for the record: names and texts.
+    /// Names and contents of the source documents, for the record.
     pub sources: Vec<(String, Vec<u8>)>,
 }
 
-/// Who is given a new configuration first.
+/// How a new configuration is rolled out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum First {
     /// All edges, at once.
     All,
-    /// One edge, which tries it.
+    /// One canary edge first.
     Edge {
-        /// This one; none: the one whose trial costs least.
+        /// The edge to use. `None` picks the one with the least at risk.
         named: Option<String>,
-        /// Those that could: they are connected and hold all of the standing generation.
+        /// Eligible edges: connected and fully on the current generation.
         edges: Vec<EdgeHere>,
     },
 }
 
-/// An edge that is connected.
+/// A connected edge.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EdgeHere {
-    /// Its name.
     pub name: String,
     /// Its client group.
     pub group: String,
-    /// It is connected to another server, which hears of the end of a trial by the store alone.
+    /// Whether it is connected to another server, which learns that a canary has ended only through the store.
     pub elsewhere: bool,
 }
 
-/// What the shell sees of an edge that tries a configuration.
+/// The state of a canary edge, as seen by the I/O task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tried {
-    /// It holds all of it.
+    /// The edge has acknowledged the whole configuration.
     Taken,
-    /// It was not sent: there is no way to say it to an edge.
+    /// The configuration was not sent because it cannot be translated for an edge.
     Untold {
-        /// Why.
+        /// The reason.
         words: String,
     },
-    /// It is no longer connected.
+    /// The edge has disconnected.
     Gone,
 }
 
-/// What a person asks. Names are resolved here, against the fleet that stands when the question is handled.
+/// An operator command. Names are resolved against the fleet that is current when it is handled.
 #[derive(Debug, Clone)]
 pub enum Ask {
-    /// Take traffic off a place.
+    /// Move traffic off a location.
     Drain {
         /// `aws` or `aws/us-east-1`.
         place: String,
         /// Only this service.
         service: Option<String>,
-        /// Ends by itself.
+        /// Expire after this duration.
         lasting: Option<Millis>,
-        /// For open streams.
+        /// Grace period for open streams.
         grace: Millis,
-        /// Only say what would happen.
+        /// Preview only.
         dry_run: bool,
     },
-    /// Let a place fill again.
+    /// Let a location receive traffic again.
     Restore {
         /// `aws` or `aws/us-east-1`.
         place: String,
         /// Only this service.
         service: Option<String>,
-        /// Only say what would happen.
+        /// Preview only.
         dry_run: bool,
     },
-    /// Switch automation.
+    /// Pause or resume automation.
     Automation {
         /// Pause, or resume.
         pause: bool,
-        /// The safety half.
+        /// Applies to safety moves.
         safety: bool,
-        /// The economic half.
+        /// Applies to economic moves.
         economic: bool,
-        /// Ends by itself.
+        /// Expire after this duration.
         lasting: Option<Millis>,
     },
-    /// Hold, release or abandon ramps.
+    /// Pause, resume or abort ramps.
     Ramp(RampAsk),
-    /// Another primary for a database: the loop answers once the order is in the journal, and the shell hands it on.
+    /// Change a database's primary. The controller replies once the command is journalled, and the I/O task forwards
+    /// it.
     Database {
-        /// Which.
         database: String,
-        /// As a noun.
+        /// The command as a noun phrase.
         order: String,
     },
-    /// A join token for a new prober: the loop judges and records, the shell makes it.
+    /// Issue a join token for a new prober. The controller validates and records it, and the I/O task creates it.
     Invite {
-        /// As which vantage.
+        /// The vantage that the prober joins as.
         vantage: String,
-        /// How long it is open.
+        /// The token's lifetime.
         lasting: Millis,
     },
-    /// Say of a provider's own API how it is, whatever the probes see; or take that back.
+    /// Override the probed health of a provider's API, or clear the override.
     ProviderApi {
         /// `aws`.
         provider: String,
-        /// In trouble, else well; none: what was said before no longer counts.
+        /// `true` for impaired, `false` for healthy, `None` to clear the override.
         trouble: Option<bool>,
-        /// For how long the word counts.
+        /// The override's lifetime.
         lasting: Millis,
     },
-    /// Take a new fleet, whole or not at all.
+    /// Apply a new configuration atomically.
     Reload {
         /// The new fleet and policy.
         candidate: Box<Candidate>,
-        /// The fleet that it was compared with: another one may stand by now.
+        /// The revision that it was compared with, which may no longer be current.
         from: Revision,
-        /// What the comparison calls too much to remove.
+        /// Removals that the comparison found too large.
         removals: Vec<String>,
-        /// Leave for that.
+        /// Allow those removals.
         yes_remove: bool,
-        /// Also when a loss has no authorised plan.
+        /// Apply even if some failure has no authorised plan.
         accept_gap: bool,
-        /// What it changes, in lines for people.
+        /// Human-readable list of changes.
         changes: Vec<String>,
-        /// Who has it first.
+        /// Which edges get it first.
         first: First,
-        /// Only say what would happen.
+        /// Preview only.
         dry_run: bool,
     },
-    /// Take back a configuration that one edge tries.
+    /// Withdraw a canary configuration.
     Withdraw {
-        /// Which; none: whichever it is.
+        /// Rollout id. `None` means the running canary.
         id: Option<u64>,
     },
 }
 
 impl Ask {
-    /// What is asked, as a noun: for the record of a refusal.
+    /// Describes the command as a noun phrase, for recording a rejection.
     #[must_use]
     pub fn noun(&self) -> String {
         let of = |place: &str, service: &Option<String>| match service {
@@ -298,11 +294,11 @@ impl Ask {
                 let word = match trouble {
                     Some(true) => "trouble",
                     Some(false) => "health",
-                    None => "nothing any more",
+                    None => "cleared",
                 };
-                format!("the word of {word} on the API of {provider}")
+                format!("an override ({word}) for the API of {provider}")
             }
-            Self::Withdraw { .. } => "the end of a trial".to_owned(),
+            Self::Withdraw { .. } => "the withdrawal of a canary".to_owned(),
             Self::Ramp(RampAsk::Pause) => "a pause of the ramps".to_owned(),
             Self::Ramp(RampAsk::Resume) => "a resumption of the ramps".to_owned(),
             Self::Ramp(RampAsk::Abort) => "an abort of the ramps".to_owned(),
@@ -315,243 +311,234 @@ impl Ask {
     }
 }
 
-/// What is asked of ramps.
+/// A command for ramps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RampAsk {
-    /// Stand still.
+    /// Hold ramps at their current weights.
     Pause,
-    /// Go on.
+    /// Continue paused ramps.
     Resume,
-    /// Stay where they are; nothing voluntary or economic moves for an hour.
+    /// Stop at the current weights, and block voluntary and economic moves for an hour.
     Abort,
 }
 
-/// What the store said to a [`crate::Effect::Persist`].
+/// The result of an [`crate::Effect::Persist`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stored {
-    /// Kept, durably.
+    /// The write is durable.
     Done {
-        /// The store's revision after it.
+        /// The store's revision after the write.
         revision: u64,
     },
-    /// The head was not what it was expected to be: another server wrote. This one must stop and load again.
+    /// Another server wrote, so the journal end did not match. This server must stop and reload.
     Lost,
-    /// The disk is full; nothing of it was kept.
+    /// The disk is full and nothing was written.
     Full {
-        /// The store's words.
+        /// The store's error message.
         words: String,
     },
-    /// No answer or an error; it is not known whether it was kept. The head will be read before anything goes on.
+    /// A timeout or error with unknown outcome. The journal end is read before any further write.
     Unavailable {
-        /// The store's words.
+        /// The store's error message.
         words: String,
     },
 }
 
-/// What the store said to an [`crate::Effect::Lead`].
+/// The result of an [`crate::Effect::Lead`].
 #[derive(Debug)]
 pub enum Led {
-    /// This server drives.
+    /// This server is now the leader.
     Taken {
         /// Its term.
         term: u64,
-        /// What stands, read after the term was taken.
+        /// Persisted state, read after taking the term.
         loaded: Box<Loaded>,
     },
-    /// The row was no longer the one that was seen: nothing was written.
+    /// The leader row had changed, so nothing was written.
     Refused,
-    /// No answer or an error; it is not known whether the term was taken.
+    /// A timeout or error. It is unknown whether the term was taken.
     Unavailable {
-        /// The store's words.
+        /// The store's error message.
         words: String,
     },
 }
 
-/// The end of the journal as the store holds it now.
+/// The result of reading the journal end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Head {
-    /// It stands so.
+    /// The read succeeded.
     Is {
-        /// The end.
         end: Link,
-        /// Revision that wrote it; 0 where there is none.
+        /// The revision that wrote it, or 0 if there is none.
         revision: u64,
     },
-    /// It cannot be read now.
+    /// The read failed.
     Unreadable,
 }
 
-/// One thing that happened.
+/// An event for the controller.
 #[derive(Debug)]
 pub enum Input {
-    /// The store was read at start-up. First of all inputs.
+    /// The store was read at startup. Always the first input.
     Loaded(Box<Loaded>),
     /// A vantage report arrived.
     Report(ReportIn),
     /// A cluster agent reported. It starts no cycle: the next one, within a second, reads it.
     Cluster(ClusterUpdate),
-    /// What feeds say. Prices count from the next weighing on, a notice of eviction at once.
+    /// Feed readings. Prices apply from the next cost evaluation, and eviction notices immediately.
     Readings(Vec<Arrived>),
-    /// The books that this server kept before it was started; after `Loaded`.
+    /// Cost state saved before this server restarted. Sent after `Loaded`.
     Books(KeptBooks),
     /// An edge's load.
     Load(LoadIn),
     /// The load of an edge that is connected to another server.
     LoadElsewhere {
-        /// Names that server's process: each numbers its streams by itself.
+        /// Identifies that server's process, because each numbers its streams independently.
         server: Arc<str>,
-        /// When it was said, by this process's clock: news from there may come late.
+        /// When it was reported, by this process's clock. Updates from other servers may arrive late.
         at: Mono,
-        /// What.
         load: LoadIn,
     },
-    /// A person asks.
+    /// An operator command.
     Ask {
-        /// For the answer.
+        /// Identifies the reply.
         ticket: Ticket,
         /// Subject of the token.
         by: String,
-        /// Why.
+        /// The operator's reason.
         reason: String,
-        /// What.
         ask: Ask,
     },
-    /// A request was refused before it came here (role, guard): audited.
+    /// A request was rejected before reaching the controller (by a role or guard check), and must be audited.
     Refused {
         /// Subject of the token.
         by: String,
-        /// The asker's reason.
+        /// The operator's reason.
         reason: String,
-        /// What was asked: `the drain of aws`.
+        /// The request, such as `the drain of aws`.
         asked: String,
         /// Why it was refused.
         why: String,
     },
-    /// A notice of eviction was given or withdrawn, for the journal. The notice itself is a reading.
+    /// Journals that an eviction notice was given or withdrawn. The notice itself arrives as a reading.
     Noticed {
-        /// Who said so.
+        /// The source of the notice.
         by: String,
-        /// Why.
+        /// The operator's reason.
         reason: String,
         /// An endpoint, or a host.
         endpoint: String,
-        /// For how long; zero: it is withdrawn.
+        /// The notice's duration. Zero withdraws it.
         lasting: Millis,
     },
-    /// Something was found beside this loop, for the journal: that a database fails over.
+    /// Journals a finding made outside this loop, such as a database failover.
     Found {
         /// `database payroll`.
         about: String,
-        /// What it is now: `fencing`.
+        /// The new state, such as `fencing`.
         finding: String,
-        /// In words.
+        /// Human-readable evidence.
         evidence: String,
     },
-    /// The store answered the persist of this number.
+    /// The result of the write with this number.
     Stored {
         /// `Effect::Persist::number`.
         number: u64,
-        /// The answer.
         answer: Stored,
     },
-    /// The head was read, as [`crate::Effect::ReadHead`] of this number asked.
+    /// The result of the [`crate::Effect::ReadHead`] with this number.
     Head {
         /// `Effect::ReadHead::number`.
         number: u64,
-        /// What stands there.
         head: Head,
     },
-    /// A subscriber refused a resource.
+    /// A subscriber rejected a resource.
     Nacked {
         /// Node id.
         node: String,
         /// `CDS`, `EDS`, `LDS`, `RDS`.
         resource_type: String,
-        /// Generation that it refused.
+        /// The rejected generation.
         generation: u64,
-        /// Its words.
+        /// The subscriber's error message.
         words: String,
     },
-    /// Who is a member of this server's gossip now, up or suspect; sent whenever that changes.
+    /// This server's current gossip members, up or suspect. Sent on every change.
     Members(Vec<String>),
-    /// How far a generation has come: sent whenever acknowledgements came in.
+    /// Acknowledgement progress of a generation. Sent whenever acknowledgements arrive.
     Progress {
-        /// Which.
         generation: u64,
         /// Subscribers that have acknowledged all of it.
         acked: u32,
         /// Those that have not.
         outstanding: Vec<String>,
     },
-    /// How the edge does that tries a configuration, when that changes.
+    /// The state of the canary edge changed.
     Trial {
         /// [`crate::Trial::id`].
         id: u64,
-        /// What is seen.
         seen: Tried,
     },
-    /// A prober was handed the gossip's keyring for its join token.
+    /// A prober exchanged its join token for the gossip keyring.
     Joined {
-        /// As which vantage.
+        /// The vantage that it joined as.
         vantage: Name,
     },
-    /// Another server wrote a plan, a wish or a configuration: what stands now.
+    /// The persisted state after another server wrote a plan, an intent or a configuration.
     Followed(Box<Loaded>),
-    /// Who drives, as the store has it; sent whenever the row changes, and once at the start.
+    /// The leader row. Sent at startup and on every change.
     Driver {
-        /// The store's revision that wrote the row; 0: there is none.
+        /// The revision that wrote the row, or 0 if there is none.
         revision: u64,
-        /// The row.
         driver: Option<Driver>,
     },
     /// The store answered an [`crate::Effect::Lead`].
     Led(Led),
-    /// How the store looks to a server that follows; sent whenever that changes.
+    /// Store health as seen by a follower. Sent on every change.
     Looked(StoreState),
-    /// The store answered the [`crate::Effect::Beat`] of this number; `Stored::Lost`: its term has ended.
+    /// The result of the [`crate::Effect::Beat`] with this number. `Stored::Lost` means that the term has ended.
     Beaten {
         /// `Effect::Beat::number`.
         number: u64,
-        /// The answer.
         answer: Stored,
     },
-    /// Time passed: the deadline that was asked for, or a regular beat.
+    /// The requested deadline or a regular tick has passed.
     Tick,
 }
 
-/// What the store held at start-up, and the fleet to run.
+/// Persisted state at startup, and the fleet to run.
 #[derive(Debug)]
 pub struct Loaded {
     /// Revision of [`crate::keys::END`]; 0 for an empty store.
     pub end_revision: u64,
     /// End of the journal.
     pub end: Link,
-    /// Term of the last server; this one takes the next.
+    /// The last term used. This server takes the next one.
     pub term: u64,
-    /// The plan that stood.
+    /// The last committed plan.
     pub committed: Option<CommittedPlan>,
     /// The fleet that the plan belongs to.
     pub fleet_then: Option<Fleet>,
-    /// Journal sequence of the plan's decision; 0 where there is none.
+    /// Journal sequence of the plan's decision, or 0 if there is none.
     pub decision_sequence: u64,
     /// That decision.
     pub decision: Option<Decision>,
-    /// Standing intents.
+    /// Active intents.
     pub intents: Option<NamedIntents>,
-    /// The newest configuration that was sent; none: none since this is kept.
+    /// The most recent rollout, if any is recorded.
     pub rollout: Option<Rollout>,
-    /// What its edge tries, and the fleet of that; none: no edge tries anything now.
+    /// The plan and fleet of the running canary, if any.
     pub trial: Option<(CommittedPlan, Fleet)>,
     /// Root of the stored documents.
     pub documents: Option<BlobHash>,
-    /// The fleet to run now: from the directory, or from the store where the directory has faults.
+    /// The fleet to run: from the directory, or from the store if the directory has errors.
     pub candidate: Candidate,
-    /// Version of the server's program.
+    /// The server's software version.
     pub version: String,
 }
 
 impl Loaded {
-    /// Of a store that nobody has written to, for a shell that keeps none.
+    /// The state of an empty store, for callers that run without one.
     #[must_use]
     pub fn empty(candidate: Candidate, version: &str) -> Self {
         Self {
@@ -572,25 +559,25 @@ impl Loaded {
     }
 }
 
-/// How the store does.
+/// Store health.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum StoreState {
-    /// Writes are kept.
+    /// Writes succeed.
     #[default]
     Well,
     /// Full: safety moves only.
     Full {
-        /// The store's words.
+        /// The store's error message.
         words: String,
     },
     /// No answer.
     Unavailable {
-        /// The store's words.
+        /// The store's error message.
         words: String,
     },
-    /// It was put back from an older copy under running servers, and none of them drives on it.
+    /// The store was rolled back to an older copy under running servers, and none of them will lead on it.
     Older {
-        /// What it has forgotten, and what mends that.
+        /// Describes the lost state and how to recover.
         words: String,
     },
 }

@@ -13,22 +13,22 @@ use crate::storage::outbox::Outbox;
 use std::collections::VecDeque;
 use tidegate_domain::{Millis, Mono};
 
-/// After the store refused a write that is no safety move, the next try waits so long.
+/// Retry delay after the store rejects an ordinary write.
 const HOLD: Millis = Millis(5_000);
-/// After it refused a safety move, so long: short, but no storm.
+/// Retry delay after the store rejects a safety move: short, but long enough to avoid a retry storm.
 const HOLD_SAFETY: Millis = Millis(500);
 
-/// A write without an answer for so long is in doubt: a disk that hangs must not stop the senses.
+/// A write unanswered for this long has an unknown outcome. A hung disk must not stop health evaluation.
 const OVERDUE: Millis = Millis(2_000);
 
-/// Until when writes wait after a refusal.
+/// Backoff deadlines after a rejected write.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
     ordinary: Option<Mono>,
     safety: Option<Mono>,
 }
 impl Hold {
-    /// Whether writes that are not for safety wait.
+    /// Whether ordinary (non-safety) writes are backing off.
     pub(crate) fn ordinary(&self, now: Now) -> bool {
         self.ordinary.is_some_and(|until| until > now.mono)
     }
@@ -38,11 +38,12 @@ impl Hold {
 }
 
 impl Pending {
-    /// Whether nobody knows if it was kept.
+    /// Whether the outcome is unknown.
     pub(crate) fn in_doubt(&self) -> bool {
         !matches!(self.phase, Phase::UnderWay(_))
     }
-    /// When something is to be done about it. While it is in doubt the senses go on beside it, until `beat` at the latest.
+    /// When the write next needs attention. While its outcome is unknown, health evaluation continues, by `beat` at the
+    /// latest.
     pub(crate) fn again_at(&self, beat: Mono) -> Mono {
         match self.phase {
             Phase::UnderWay(since) => since + OVERDUE,
@@ -84,7 +85,7 @@ pub(crate) struct Committer {
 }
 
 impl Committer {
-    /// Hands the write to the store: every one takes the term along and moves the end.
+    /// Sends the write to the store. Every write carries the term and advances the journal end.
     pub(crate) fn send(
         &mut self,
         transaction: Transaction,
@@ -95,7 +96,7 @@ impl Committer {
     ) {
         let Transaction { mut draft, bodies, mut pending } = transaction;
         pending.number = out.number();
-        // One that has its store alone takes its term with its first write; others have taken theirs.
+        // A standalone server takes its term with its first write. A leader already has one.
         let term = (!election.is_alone()).then_some(election.term);
         if term.is_none() {
             draft.puts.push((keys::TERM.to_owned(), election.term.to_be_bytes().to_vec()));
@@ -144,7 +145,7 @@ impl Committer {
         })
     }
 
-    /// Who asked is told at once; whether the write was kept is found out without them.
+    /// Fails the waiting commands immediately. The write's outcome is determined afterwards.
     fn doubt(
         &mut self,
         pending: &mut Pending,
@@ -154,9 +155,9 @@ impl Committer {
         now: Now,
     ) {
         self.store = StoreState::Unavailable { words: words.clone() };
-        let lift = "it is not known whether this was recorded: look at `status` once the store answers";
+        let lift = "it is not known whether this was recorded: check `status` once the store answers";
         let denial = Denial::new(DenialKind::Unavailable, words, lift);
-        // A configuration on its way from one edge to all has no end until it is known.
+        // A canary's promotion stays pending until the outcome is known.
         if let Some((asker, _)) = pending.asked.take_if(|(asker, _)| asker.ticket.is_some()) {
             asker.refuse(denial.clone(), out, now);
         }
@@ -185,7 +186,7 @@ impl Committer {
         })
     }
 
-    /// A write is under way: only its doubt and the senses go on.
+    /// While a write is pending, only resolves its outcome and evaluates health.
     pub(crate) fn wait_for_store(
         &mut self,
         due: bool,
@@ -216,7 +217,7 @@ impl Committer {
         NextStep::Wait
     }
 
-    /// The write was not kept: nothing of it is true, and who asked is told.
+    /// Discards a failed write and notifies the caller.
     fn not_kept(&mut self, pending: Pending, kind: DenialKind, words: &str, out: &mut Outbox, now: Now) -> WriteResult {
         self.held += u64::from(pending.decision.is_some());
         out.journal.not_kept();
@@ -228,7 +229,7 @@ impl Committer {
         WriteResult::Rejected(pending.asked.map(|(asker, _)| {
             let lift = match kind {
                 DenialKind::Full => "free space on the store's disk, or make room under its etcd's quota",
-                _ => "look at the server's log; the committed plan stays published",
+                _ => "check the server's log; the committed plan stays published",
             };
             (asker, Denial::new(kind, words, lift))
         }))
@@ -239,7 +240,7 @@ impl Committer {
         self.end_revision = revision;
         self.hold.safety = None;
         if !(pending.safety && matches!(self.store, StoreState::Full { .. })) {
-            // A safety move from the reserve does not make a full disk well.
+            // A safety move written from the reserve does not mean that the disk has space again.
             self.store = StoreState::Well;
             self.hold.ordinary = None;
         }
@@ -249,10 +250,10 @@ impl Committer {
     /// Updates the store's health from the answer to a heartbeat.
     pub(crate) fn beaten(&mut self, answer: &Stored) {
         match answer {
-            // A write under way, or in doubt, says more.
+            // A pending write is better evidence.
             _ if self.pending.is_some() => {}
             Stored::Unavailable { words } => self.store = StoreState::Unavailable { words: words.clone() },
-            // Beats may come from the reserve of a full store: only a write tells that it has room again.
+            // Heartbeats may use a full store's reserve, so only a real write shows that it has space again.
             Stored::Done { .. } if matches!(self.store, StoreState::Unavailable { .. }) => {
                 self.store = StoreState::Well;
             }

@@ -17,7 +17,8 @@ pub(crate) struct Urgency {
 
 impl Urgency {
     pub(crate) fn of(input: &CycleInput, output: &CycleOutput, change: &Change, decisions: &Decisions) -> Self {
-        // A plan that is not published yet, or that the senses alone have changed, is urgent; a wish or its end is not.
+        // A plan is urgent if it is unpublished or was changed by observations alone. Adding or expiring an intent is
+        // not urgent.
         let unpublished = decisions.published.is_none();
         let moved = output.state.plan != input.state.plan || change.turn.is_some() || unpublished;
         let moves = &output.report.moves;
@@ -28,14 +29,14 @@ impl Urgency {
     }
 }
 
-/// Whether the new plan differs from the old one in nothing but fewer replicas.
+/// Whether the new plan differs from the old one only by having fewer replicas.
 fn only_scales_down(input: &CycleInput, output: &CycleOutput) -> bool {
     let (Some(old), Some(new)) = (&input.state.plan, &output.state.plan) else { return false };
     let lower = new.replicas != old.replicas && new.replicas.iter().all(|r| old.replicas_of(r.pool) >= Some(r.count));
     lower && (&old.splits, &old.endpoints_out) == (&new.splits, &new.endpoints_out)
 }
 
-/// The output's senses with the weights that stood before.
+/// Keeps the output's observations but restores the previous weights.
 pub(crate) fn standing(input: &CycleInput, output: CycleOutput) -> CycleOutput {
     let CycleOutput { state, verdicts, mut report, wake } = output;
     let before = &input.state;

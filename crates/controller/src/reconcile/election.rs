@@ -1,8 +1,8 @@
-//! Which server drives, of several on one store: the one whose beat is seen.
+//! Leader election among servers that share a store: heartbeats, timeouts, stepping down and takeover.
 //!
-//! Owns the beat, how long a silence is long enough, when a driver yields, and the change of hands. Refuses to compare clocks: a
-//! silence is measured by this process alone, from the moment when it saw the driver's row change last. That two drive at once does no
-//! harm: every write compares the term and the end of the journal, and each change of hands writes both anew.
+//! Clocks are never compared. Each process measures silence from when it last saw the leader row change. Two
+//! simultaneous leaders are harmless, because every write checks the term and the journal end, and every takeover
+//! rewrites both.
 
 use crate::observe::reports::Reports;
 use crate::protocol::effect::{Claim, Denial, DenialKind, Effect, Identity};
@@ -12,85 +12,86 @@ use crate::storage::outbox::Outbox;
 use tidegate_domain::{Millis, Mono};
 use tidegate_store::record::Driver;
 
-/// The driver writes its row so often.
+/// Interval between the leader's heartbeats.
 const BEAT: Millis = Millis(500);
-/// Who has not seen it change for so long may take over: two beats were lost, and the third is late.
+/// A follower may take over after this much silence: two heartbeats lost and the third late.
 const SILENCE: Millis = Millis(1_500);
-/// Who hears too few probers leaves it to others for so much longer.
+/// Extra election delay for a server that receives reports from too few probers.
 const DEAF: Millis = Millis(250);
-/// And after so long it is gone for whoever asks: where another one could take over, it has done so by then.
+/// A leader silent for this long is reported as absent. Any server that could take over has done so by then.
 const GONE: Millis = Millis(5_000);
-/// A beat that got no answer is followed by the next after so long: twice the silence. It may have been kept all the same, and whoever
-/// beat on would look alive for as long as it hears nothing. So the others have the time to take over.
+/// Delay before the next heartbeat after an unanswered one: twice the election timeout. The write may still have
+/// landed, so a leader that kept sending would look alive while it gets no responses. The pause lets another server
+/// take over.
 const OVERDUE: Millis = Millis(2 * SILENCE.0);
-/// A wish to take over that got no answer is sent again after so long: reading all that stands may take its time.
+/// Retry delay for an unanswered takeover attempt. Reading all persisted state can be slow.
 const READING: Millis = Millis(10_000);
 
-/// A prober says something each second: who has missed two of these is not heard.
+/// A prober reports every second, and counts as silent after missing two reports.
 const QUIET: Millis = Millis(2_000);
 
-/// The part of this server.
+/// This server's role in the election.
 #[derive(Debug, Default)]
 enum Part {
     /// The only server of its store.
     #[default]
     Alone,
-    /// Another one drives, or nobody does yet.
+    /// Another server is the leader, or there is none yet.
     Follows {
         me: Identity,
         seen: Seen,
-        /// It does not ask to take over before.
+        /// Earliest time of the next takeover attempt.
         again: Mono,
-        /// A wish to take over got no answer: it may have been granted.
+        /// A takeover attempt went unanswered and may have succeeded.
         doubts: bool,
     },
-    /// This one drives.
+    /// This server is the leader.
     Drives {
         me: Identity,
         next: Mono,
         asked: Option<Asked>,
-        /// One that has just taken over is given time to hear the probers: until then it does not yield.
+        /// A new leader does not step down before this time, so that prober reports can reach it.
         listens: Mono,
-        /// Its last beat said that it hears too few of them.
+        /// Its last heartbeat said that it receives reports from too few probers.
         yields: bool,
-        /// Its last beat got no answer.
+        /// Its last heartbeat went unanswered.
         unanswered: bool,
     },
 }
 
-/// A question to the store under way.
+/// A heartbeat in flight.
 #[derive(Debug, Clone, Copy)]
 struct Asked {
     number: u64,
     at: Mono,
 }
 impl Asked {
-    /// Whether it still keeps the next one back.
+    /// Whether it still delays the next heartbeat.
     fn waits(asked: Option<Self>, now: Now) -> bool {
         asked.is_some_and(|a| now.mono.since(a.at) < OVERDUE)
     }
 }
 
-/// The driver's row as it was seen last.
+/// The leader row as last seen.
 #[derive(Debug, Default)]
 struct Seen {
-    /// The store's revision that wrote it; 0: there is none. None: it was not looked at yet.
+    /// The revision that wrote it, or 0 if there is no row. `None` until it is first read.
     revision: Option<u64>,
     driver: Option<Driver>,
-    /// When it changed last, as far as this process knows.
+    /// When this process last saw it change.
     at: Mono,
 }
 impl Seen {
-    /// Who drives while `me` follows. A row outlives its server: one that has long been silent is nobody. So is one that names `me`: it
-    /// came of a wish without an answer, or of an earlier life.
+    /// Returns the leader as seen by the follower `me`. Rows outlive their servers, so a long-silent row is ignored. So
+    /// is one that names `me`, left by an unanswered takeover or a previous incarnation.
     fn driver(&self, me: &Identity, now: Mono) -> Option<&Driver> {
         self.driver.as_ref().filter(|_| now.since(self.at) < GONE && !self.names(me))
     }
     fn names(&self, me: &Identity) -> bool {
         self.driver.as_ref().is_some_and(|driver| (&driver.name, &driver.api) == (&me.name, &me.api))
     }
-    /// From when on nobody is waited for. One whose wish was granted without a word knows that the row is its own; after an earlier life
-    /// it might be that of another server, which was given the same name by mistake.
+    /// When the election timeout ends. After an unanswered takeover, a row that names `me` is known to be ours. After a
+    /// restart it could belong to another server that was given the same name by mistake.
     fn silent_at(&self, me: &Identity, doubts: bool) -> Mono {
         if self.revision == Some(0) || (doubts && self.names(me)) { self.at } else { self.at + SILENCE }
     }
@@ -108,12 +109,12 @@ pub(crate) struct Takeover {
 /// This server's role and term.
 #[derive(Debug, Default)]
 pub(crate) struct Election {
-    /// Whether this server drives.
+    /// This server's role in leader election.
     part: Part,
     pub(crate) term: u64,
-    /// The highest term that this server has seen, whoever had it: the store may forget it.
+    /// The highest term seen from any server. Tracked here because the store may lose it.
     term_seen: u64,
-    /// Another server has the store: nothing is decided any more.
+    /// Set when another server has taken over the store. No further decisions are made.
     pub(crate) stopped: bool,
 }
 
@@ -146,36 +147,37 @@ impl Election {
         Driver { term: self.term, beat: schedule.cycles, name: name.clone(), api: api.clone(), yields }
     }
 
-    /// Where to go instead, for a person who asks one that follows; where nobody drives, why.
+    /// On a follower, returns a denial that redirects to the leader or explains why there is none.
     pub(crate) fn not_here(&self, store: &StoreState, now: Now) -> Option<Denial> {
         let Part::Follows { me, seen, .. } = &self.part else { return None };
         if let Some(Driver { name, api, .. }) = seen.driver(me, now.mono) {
-            let (why, lift) = (format!("this server follows; {name} drives"), format!("ask {api}"));
+            let (why, lift) = (format!("this server is a follower; {name} is the leader"), format!("ask {api}"));
             return Some(Denial { elsewhere: Some(api.clone()), ..Denial::new(DenialKind::Follows, why, lift) });
         }
         let (why, lift) = match store {
             StoreState::Well | StoreState::Full { .. } => {
-                ("no server drives now".to_owned(), "one takes over within seconds: try again")
+                ("no server is the leader now".to_owned(), "one takes over within seconds: try again")
             }
             StoreState::Unavailable { words } => (
-                format!("this server sees nobody drive, for its store does not answer: {words}"),
+                format!("this server sees no leader, because its store does not answer: {words}"),
                 "bring the store back (`tidegate explain runbook store-away`), or ask a server that reaches it",
             ),
             StoreState::Older { words } => {
-                (format!("no server drives: {words}"), "`tidegate explain runbook restore` says how it goes on")
+                (format!("no server is the leader: {words}"), "`tidegate explain runbook restore` explains how to recover")
             }
         };
         Some(Denial::new(DenialKind::Follows, why, lift))
     }
 
-    /// Whether half of the fleet's probers have said anything lately.
+    /// Whether at least half of the fleet's probers have reported recently.
     fn hears_probers(reports: &Reports, now: Now) -> bool {
         let lately = reports.newest.iter().flatten().filter(|r| r.arrived + QUIET >= now.mono);
         lately.count() * 2 >= reports.newest.len()
     }
 
-    /// What the part asks for now: a beat, or to take over. A driver that no longer hears its probers sees no outage: its beats say so,
-    /// and one that does hear them takes over. Where nobody does, it goes on.
+    /// Sends a heartbeat or attempts a takeover if one is due. A leader cut off from its probers cannot see outages, so
+    /// its heartbeats offer to step down and a server that receives their reports takes over. If there is none, it
+    /// stays the leader.
     pub(crate) fn play_part(&mut self, reports: &Reports, schedule: &Schedule, out: &mut Outbox, now: Now) {
         let (number, hears) = (out.number(), Self::hears_probers(reports, now));
         match &mut self.part {
@@ -203,7 +205,8 @@ impl Election {
                 *next = now.mono + BEAT;
                 *asked = Some(Asked { number, at: now.mono });
                 *yields = !hears && *listens <= now.mono;
-                // This one too may be kept without an answer, and would have whoever waits for a silence begin anew.
+                // Offer to step down after an unanswered heartbeat, since this one too could land unanswered and reset
+                // the followers' timeouts.
                 let (me, yields) = (me.clone(), std::mem::replace(unanswered, true) || *yields);
                 let row = self.row(&me, yields, schedule);
                 out.push(Effect::Beat { number, row });
@@ -211,7 +214,7 @@ impl Election {
         }
     }
 
-    /// When [`Self::play_part`] has something to do though nothing happens.
+    /// When [`Self::play_part`] next has work if no input arrives.
     pub(crate) fn part_due(&self) -> Option<Mono> {
         let after = |asked: &Option<Asked>, due: Mono| asked.map_or(due, |a| (a.at + OVERDUE).max(due));
         match &self.part {
@@ -222,7 +225,8 @@ impl Election {
         }
     }
 
-    /// The driver's row was read or has changed. Its revision may be a lower one: a store that was emptied or restored counts anew.
+    /// Handles a read or change of the leader row. The revision may go down, because a wiped or restored store restarts
+    /// its count.
     pub(crate) fn heard_driver(&mut self, revision: u64, driver: Option<Driver>, now: Now) {
         self.observe_term(driver.as_ref().map_or(0, |driver| driver.term));
         if let Part::Follows { seen, .. } = &mut self.part
@@ -232,7 +236,7 @@ impl Election {
         }
     }
 
-    /// The answer to a wish to take over.
+    /// Handles the result of a takeover attempt.
     pub(crate) fn led(&mut self, answer: Led, generation: u64, now: Now) -> Option<Takeover> {
         let Part::Follows { me, seen, again, doubts } = &mut self.part else { return None };
         match answer {
@@ -240,17 +244,17 @@ impl Election {
                 if seen.driver.as_ref().is_some_and(|d| d.term > term)
                     || loaded.committed.as_ref().is_some_and(|c| c.generation < generation) =>
             {
-                // It stood still between the taking and now: another drives by now, and has told more.
+                // This server stalled after taking the term, and another leader has since moved on.
                 *again = now.mono + BEAT;
             }
             Led::Taken { term, loaded } => {
                 let me = std::mem::take(me);
                 let (who, listens) = (me.name.clone(), now.mono + QUIET);
-                // Whoever drives serves no trial that another one led: it is taken back below.
+                // Become the leader first, so that another server's canary is not served. It is rolled back below.
                 self.part = Part::Drives { me, next: now.mono, asked: None, listens, yields: false, unanswered: false };
                 return Some(Takeover { who, term, loaded });
             }
-            // Somebody else's beat, or a change of hands, came first: the row will be seen.
+            // Another server's heartbeat or takeover came first, and its row will arrive.
             Led::Refused => *again = now.mono + BEAT,
             Led::Unavailable { .. } => (*again, *doubts) = (now.mono + BEAT, true),
         }

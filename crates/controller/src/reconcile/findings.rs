@@ -1,4 +1,4 @@
-//! The newest picture of health: what the last cycle found, and the telling of what changed in it.
+//! Holds the last cycle's health results and emits events for what changed.
 
 use crate::observe::detection_time::Accusers;
 use crate::protocol::effect::Effect;
@@ -13,7 +13,7 @@ use tidegate_domain::{
 };
 use tidegate_store::record::EventKind;
 
-/// What the last cycle found.
+/// The last cycle's results.
 #[derive(Debug, Default)]
 pub(crate) struct Senses {
     pub(crate) verdicts: Arc<Vec<Verdict>>,
@@ -21,26 +21,27 @@ pub(crate) struct Senses {
     pub(crate) alarms: Vec<AlarmLine>,
     pub(crate) at_edges: Arc<AtEdges>,
     pub(crate) pods: Arc<PodView>,
-    /// The verdict last told of each place.
+    /// The last announced health of each subject.
     told: BTreeMap<Accused, Health>,
-    /// What has been known to live since it was last Down: what was never seen alive was not detected when it is called down.
+    /// Subjects seen alive since they were last Down. Only these count as detected when they go down.
     lived: BTreeSet<Accused>,
-    /// What was told besides, by what it is about and its word.
+    /// Announced findings, by subject and label.
     findings: BTreeSet<(String, &'static str)>,
-    /// A term was taken: what stands is told anew, so that the journal has it whatever was lost between two drivers.
+    /// Set on taking a term. Current state is announced again, so that the journal has it even if events were lost
+    /// between leaders.
     pub(crate) anew: bool,
-    /// The verdicts are by the indexes of the fleet before.
+    /// Whether the verdicts still use the previous fleet's indexes.
     turned: bool,
 }
 
 impl Senses {
-    /// What was told of places that `new` still has, under its indexes.
+    /// Reindexes the announced health of the subjects that still exist in `new`.
     pub(crate) fn turn(&mut self, old: &Fleet, new: &Fleet) {
         let by_name = |fleet: &Fleet| -> BTreeMap<String, Accused> {
             let providers = (0..fleet.providers.len()).map(|i| Accused::Provider(i.into()));
             let regions = (0..fleet.regions.len()).map(|i| Accused::Region(i.into()));
             let endpoints = (0..fleet.endpoints.len()).map(|i| Accused::Endpoint(i.into()));
-            // An endpoint may be called as a provider is: the kind of thing is part of the key.
+            // An endpoint may share a provider's name, so the kind is part of the key.
             let named = |a: Accused| (format!("{} {}", a.kind(), fleet.accused_name(a)), a);
             providers.chain(regions).chain(endpoints).map(named).collect()
         };
@@ -53,7 +54,7 @@ impl Senses {
         self.lived = self.told.iter().filter_map(lives).collect();
     }
 
-    /// Keeps what a cycle reads of the edges for readers. Under a fleet that is not kept yet the indexes would be others.
+    /// Saves a cycle's edge measurements for readers, unless they use the indexes of a fleet that is not persisted yet.
     pub(crate) fn keep_edges(&mut self, view: &View, accusers: &mut Accusers, turns: bool, now: Mono) {
         if !turns {
             self.pods = Arc::new(view.pods.clone());
@@ -64,7 +65,7 @@ impl Senses {
         self.at_edges = Arc::new(if turns { AtEdges::default() } else { kept });
     }
 
-    /// Keeps the output as the newest picture; tells verdicts and alarms that changed.
+    /// Adopts a cycle's output and announces the verdicts and alarms that changed.
     pub(crate) fn adopt(
         &mut self,
         output: CycleOutput,
@@ -109,7 +110,7 @@ impl Senses {
         self.report = Arc::new(report);
     }
 
-    /// Tells what was found anew and what is over. By name: a reload changes nothing in it.
+    /// Announces findings that began or ended. They are compared by name, so a reload changes nothing.
     fn turn_findings(&mut self, found: &[Finding], decision: u64, out: &mut Outbox, now: Now) {
         let mut standing = BTreeSet::new();
         for f in found {
@@ -130,7 +131,7 @@ impl Senses {
         }
     }
 
-    /// Alarms are the same while they say the same: indexes may mean other things after a reload.
+    /// Announces alarms that were raised or cleared. They are compared by text, because indexes may change in a reload.
     fn turn_alarms(&mut self, fleet: &Fleet, report: &Report, out: &mut Outbox, now: Now) {
         let standing = std::mem::take(&mut self.alarms);
         let mut lines: Vec<AlarmLine> = Vec::new();
@@ -148,9 +149,9 @@ impl Senses {
         self.alarms = lines;
     }
 
-    /// The output's weights with the senses of now: it waited for the store while they went on.
+    /// Combines the output's weights with the observations made while the write was pending.
     pub(crate) fn under_newer_senses(&self, output: CycleOutput, sensed: &State, wake: Option<Mono>) -> CycleOutput {
-        // What the plan is made of comes from the plan; what the senses have found since stays.
+        // Take plan-related state from the output and keep the newer observations.
         let State { plan, ramps, moved, forced, returning, displaced, received, pools, .. } = output.state;
         let State {
             endpoints,
@@ -198,8 +199,8 @@ impl Senses {
     }
 }
 
-/// Whether a verdict that stands is told anew: what is not named after a term was taken is well, and an endpoint that is not
-/// named fares as its region does.
+/// Whether an unchanged verdict is announced again in a new term. Unmentioned subjects are implicitly healthy, and an
+/// unmentioned endpoint has its region's health.
 fn is_news(fleet: &Fleet, state: &State, verdict: &Verdict) -> bool {
     let region = |e: EndpointIx| state.regions.get(fleet.endpoints[e.at()].region.at()).map(|(health, _)| *health);
     let by_itself = !matches!(verdict.accused, Accused::Endpoint(e) if region(e) == Some(verdict.health));

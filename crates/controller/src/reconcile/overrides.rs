@@ -1,4 +1,4 @@
-//! The switch for automation, the hold on ramps, and what people say of providers' APIs.
+//! Commands that pause automation, hold ramps, and override the health of providers' APIs.
 
 use crate::protocol::effect::{Answer, Denial, DenialKind};
 use crate::protocol::input::{Now, RampAsk};
@@ -10,10 +10,10 @@ use crate::storage::journal::{clip, event};
 use tidegate_domain::{ApiWord, Millis, MoveKind, ProviderIx, Subject, Switch, Wall};
 use tidegate_store::record::EventKind;
 
-/// The shortest and the longest time for which a word on an API counts: it must end by itself.
+/// Shortest and longest lifetime of an API override, which must always expire.
 const WORD_MIN: Millis = Millis(1_000);
 const WORD_MAX: Millis = Millis(7 * 86_400_000);
-/// All intents have to fit behind one key.
+/// All intents must fit in one store value.
 const WORDS_MAX: usize = 50;
 
 pub(crate) fn ask_automation(
@@ -24,7 +24,7 @@ pub(crate) fn ask_automation(
     until: Option<Wall>,
 ) -> Result<Asked, Denial> {
     if !safety && !economic {
-        let why = "neither half of automation is named";
+        let why = "no kind of automation is named";
         return Err(Denial::new(DenialKind::BadRequest, why, "name `safety`, `economic` or both"));
     }
     let to = if pause { intents::paused(&asker.reason, &asker.by, until) } else { Switch::On };
@@ -48,13 +48,13 @@ pub(crate) fn ask_automation(
         events.push(event(&asker.by, &asker.reason, what));
     }
     if events.is_empty() {
-        return Ok(Asked::Told(Answer::unchanged(vec!["automation was so already".to_owned()])));
+        return Ok(Asked::Told(Answer::unchanged(vec!["automation is already in that state".to_owned()])));
     }
     let answer = Answer::applied(0, sentences);
     Ok(Asked::set_intents(intents, events, answer))
 }
 
-/// A person's word on a provider's own API, in place of the one before; `trouble` none: no word any more.
+/// Sets or replaces the override of a provider's API health. A `trouble` of `None` clears it.
 pub(crate) fn ask_provider_api(
     cx: Context,
     live: &Live,
@@ -65,7 +65,7 @@ pub(crate) fn ask_provider_api(
 ) -> Result<Asked, Denial> {
     let fleet = &live.fleet;
     if trouble.is_some() && !(WORD_MIN..=WORD_MAX).contains(&lasting) {
-        let (why, lift) = (format!("a word cannot last {lasting}"), "name a time from 1s to 7d; it can be said again");
+        let (why, lift) = (format!("an override cannot last {lasting}"), "give a duration from 1s to 7d; the override can be renewed");
         return Err(Denial::new(DenialKind::BadRequest, why, lift));
     }
     let found = fleet.providers.iter().position(|p| p.name.as_str() == name);
@@ -80,16 +80,16 @@ pub(crate) fn ask_provider_api(
     let of = fleet.providers[provider.at()].name.clone();
     let (sentence, kind) = match trouble {
         None if !stood => {
-            let nothing = vec![format!("nobody has said anything of the API of {name}")];
+            let nothing = vec![format!("the API of {name} has no override")];
             return Ok(Asked::Told(Answer::unchanged(nothing)));
         }
         None => {
-            let sentence = format!("what the probes see of the API of {name} counts again");
+            let sentence = format!("probes determine the health of the API of {name} again");
             (sentence, EventKind::ApiWordEnded { provider: of })
         }
         Some(_) if intents.api_words.len() >= WORDS_MAX => {
-            let why = format!("words on the APIs of {WORDS_MAX} providers stand already");
-            return Err(Denial::new(DenialKind::TooMany, why, "take one back with --forget"));
+            let why = format!("the APIs of {WORDS_MAX} providers already have overrides");
+            return Err(Denial::new(DenialKind::TooMany, why, "clear one with --forget"));
         }
         Some(trouble) => {
             let (reason, by) = (clip(&asker.reason, REASON_MAX), Subject(clip(&asker.by, SUBJECT_MAX)));
@@ -97,7 +97,7 @@ pub(crate) fn ask_provider_api(
             intents.api_words.sort_by_key(|w| w.provider);
             let sentence = match trouble {
                 true => format!("{name} keeps its traffic; nothing but safety moves changes what it carries"),
-                false => format!("the API of {name} counts as well, whatever the probes see"),
+                false => format!("the API of {name} counts as healthy, whatever the probes see"),
             };
             (sentence, EventKind::ApiSaid { provider: of, trouble, until })
         }
@@ -112,12 +112,12 @@ pub(crate) fn ask_ramp(cx: Context, asker: &Asker, ask: RampAsk, now: Now) -> As
     let (sentence, what) = match ask {
         RampAsk::Pause => {
             intents.ramps_paused = true;
-            ("ramps stand still; safety moves do not wait", EventKind::RampsPaused)
+            ("ramps are paused; safety moves do not wait", EventKind::RampsPaused)
         }
         RampAsk::Resume => {
             intents.ramps_paused = false;
             intents.ramps_aborted_until = None;
-            ("ramps go on", EventKind::RampsResumed)
+            ("ramps are resumed", EventKind::RampsResumed)
         }
         RampAsk::Abort => {
             intents.ramps_aborted_until = Some(now.wall + intents::ABORT_LASTS);
@@ -125,14 +125,14 @@ pub(crate) fn ask_ramp(cx: Context, asker: &Asker, ask: RampAsk, now: Now) -> As
         }
     };
     if intents == cx.current.intents {
-        return Asked::Told(Answer::unchanged(vec!["ramps were so already".to_owned()]));
+        return Asked::Told(Answer::unchanged(vec!["ramps are already in that state".to_owned()]));
     }
     let events = vec![event(&asker.by, &asker.reason, what)];
     let answer = Answer::applied(0, vec![sentence.to_owned()]);
     Asked::set_intents(intents, events, answer)
 }
 
-/// What time has ended, as a change to be written.
+/// Returns a change that removes expired intents, if there are any.
 pub(crate) fn expiry(current: &Current, now: Now) -> Option<Change> {
     let live = current.live.as_ref()?;
     let mut expired = current.intents.clone();

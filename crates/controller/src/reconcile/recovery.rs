@@ -1,7 +1,6 @@
-//! What the store holds, taken for what stands: at a start, after another server's write, and when this one takes over.
+//! Loads persisted state at startup, after another server writes, and on becoming leader.
 //!
-//! Owns the joining of a committed plan with what this server has sensed itself. Refuses to forget the senses: whoever takes
-//! over must be able to decide at once.
+//! The committed plan is merged with this server's own observations, so that a new leader can decide immediately.
 
 use crate::protocol::input::{Candidate, Now};
 use crate::state::current::Current;
@@ -11,8 +10,8 @@ use std::sync::Arc;
 use tidegate_domain::{ClassIx, Fleet, Mask, Pid, Plan, Ramp, RampPhase, State};
 use tidegate_store::record::{BlobHash, CommittedPlan, Decision, NamedIntents, Rollout, UnderWay};
 
-/// The configuration that goes with a store whose documents are `stored`. One that was emptied has none: then what stands here goes
-/// on, for the candidate is of this server's start, and may permit what was forbidden since.
+/// Chooses the configuration for a store whose documents are `stored`. A wiped store has none, and then the active one
+/// stays: the candidate dates from this server's start and may permit what has since been forbidden.
 pub(crate) fn configuration(
     current: &mut Current,
     candidate: Candidate,
@@ -37,7 +36,7 @@ pub(crate) fn restore_decision(
     decision_sequence: u64,
     rollout: Option<&Rollout>,
 ) -> u64 {
-    // A trial has a decision too, and no plan that stands.
+    // A canary has a decision too, but no committed plan.
     let (tried, sequence) = rollout.map_or((0, 0), |r| (r.decision, r.sequence));
     decisions.last_decision_sequence = decision_sequence.max(sequence);
     if let Some(d) = decision.filter(|d| decisions.last_decision.as_ref().is_none_or(|l| l.id != d.id)) {
@@ -56,7 +55,7 @@ pub(crate) fn restore_intents(
     generation: u64,
 ) -> Vec<u64> {
     let mut gone = Vec::new();
-    // One that knows of a plan, and finds none, fills a store that was emptied.
+    // A server that has seen a plan but finds none is refilling a wiped store.
     current.intents_stored = stored.is_some() || has_plan || generation == 0;
     if let Some(named) = stored {
         (current.intents, gone) = named.resolve(fleet);
@@ -79,8 +78,8 @@ pub(crate) fn restore_plan<'a>(
     current.state.plan.as_ref().filter(|p| same_fleet && p.fleet == fleet.revision)
 }
 
-/// The committed plan and what belongs to it, beside what was sensed here. `then` is the fleet that it was made for, where
-/// that is another one. When a class last moved is known to whoever saw it move: else every wait starts again, in full.
+/// Merges the committed plan with local observations. `then` is the plan's fleet, if it differs from the current one.
+/// Only a server that saw a class move knows when it did. Otherwise every wait restarts in full.
 fn joined(sensed: State, committed: CommittedPlan, then: Option<&Fleet>, fleet: &Fleet, now: Now) -> State {
     let ramp = |r: &UnderWay| Ramp {
         class: r.class,

@@ -1,4 +1,4 @@
-//! A new configuration: taken whole or not at all, by all edges or by one first.
+//! Validates a new configuration and applies it atomically, either to all edges or to a canary edge first.
 
 use crate::observe::canary;
 use crate::observe::config_diff::{self, Changed};
@@ -17,20 +17,21 @@ use tidegate_domain::RolloutStage::Taken;
 use tidegate_domain::{Fleet, Revision, RolloutStage, Subject};
 use tidegate_store::record::{Event, EventKind, NamedIntents, Rollout};
 
-/// Drains named as ended in the journal, at most; the answer names all.
+/// Maximum ended drains listed in the journal. The reply lists all of them.
 const NAMED_MAX: usize = 8;
-/// Fewer requests within the window do not try a change: so many must fail before a trial is taken back.
+/// Minimum requests in the window for a change to count as exercised. This many must fail before a canary is rolled
+/// back.
 const TRIED_BY: u64 = 5;
-/// Changes named as not tried, at most.
+/// Maximum unexercised changes listed.
 const UNTRIED_MAX: usize = 8;
-/// Lines of what a configuration changes that its row keeps, at most, and bytes of each: the row has to fit behind one key.
+/// Maximum lines of changes in a rollout row, and bytes per line. The row must fit in one store value.
 const CHANGES_MAX: usize = 64;
 const CHANGE_MAX: usize = 300;
 
-/// How a reload is asked for.
+/// Options of a reload command.
 #[derive(Debug, Clone)]
 pub(crate) struct Reload {
-    /// The fleet with which the shell compared.
+    /// The revision that the I/O task compared with.
     pub(crate) from: Revision,
     pub(crate) removals: Vec<String>,
     pub(crate) yes_remove: bool,
@@ -40,7 +41,7 @@ pub(crate) struct Reload {
     pub(crate) dry_run: bool,
 }
 
-/// Tells whoever sends a configuration what its trial will not show.
+/// Builds a warning about changes that the canary will not exercise.
 fn warning(edge: &str, untried: &[&str]) -> Option<String> {
     let named = untried.chunks(UNTRIED_MAX).next()?;
     let more = untried.len() - named.len();
@@ -60,7 +61,7 @@ pub(crate) fn ask_reload(
     let Candidate { fleet, bundle, sources } = candidate;
     let outcome = bundle.mask(&fleet, None);
     if !outcome.faults.is_empty() {
-        let lift = "mend the policy; what stood before goes on";
+        let lift = "fix the policy; the current configuration stays active";
         let mut denial = Denial::new(DenialKind::BadRequest, "the policy does not answer every question", lift);
         denial.details = outcome.faults.iter().map(|f| format!("{} to {}: {}", f.class, f.place, f.what)).collect();
         return Err(denial);
@@ -68,16 +69,16 @@ pub(crate) fn ask_reload(
     let mask = Arc::new(outcome.mask);
     if how.from != live.fleet.revision {
         let why =
-            format!("revision {} was taken meanwhile; this one was compared with {}", live.fleet.revision, how.from);
-        return Err(Denial::new(DenialKind::Raced, why, "look at what stands now, then try again"));
+            format!("revision {} was applied meanwhile; this one was compared with {}", live.fleet.revision, how.from);
+        return Err(Denial::new(DenialKind::Raced, why, "check the current configuration, then try again"));
     }
     if !how.removals.is_empty() && !how.yes_remove {
         let why = "the new configuration removes too much";
-        let denial = Denial::new(DenialKind::Removes, why, "if it is meant: --yes-remove");
+        let denial = Denial::new(DenialKind::Removes, why, "if this is intended, pass --yes-remove");
         return Err(Denial { details: how.removals, ..denial });
     }
     if fleet.revision == live.fleet.revision && mask == live.mask {
-        let sentences = vec![format!("revision {} and its policy hold already", fleet.revision)];
+        let sentences = vec![format!("revision {} and its policy are already active", fleet.revision)];
         return Ok(Asked::Told(Answer::unchanged(sentences)));
     }
     let changed = config_diff::between(&live.fleet, &fleet);
@@ -108,7 +109,7 @@ pub(crate) fn ask_reload(
     Ok(Asked::Tries(Box::new((passed, change)), answer))
 }
 
-/// The edge that has it before all others; without a name: all have it at once.
+/// Chooses the canary edge. An empty name means that all edges get the configuration at once.
 fn first(
     cx: Context,
     rollouts: &Rollouts,
@@ -129,7 +130,7 @@ fn first(
     canary::choose(fleets, named.as_deref(), edges, fare, untried).cloned()
 }
 
-/// What a trial at `edge` would say nothing of.
+/// Returns the changes that a canary on `edge` would not exercise.
 fn untried<'a>(cx: Context, changed: &'a [Changed], edge: &str, now: Now) -> Vec<&'a str> {
     let too_few = |which| cx.observed.window.issued(edge, which, now.mono) < TRIED_BY;
     changed.iter().filter(|c| c.met_by.is_none_or(too_few)).map(|c| c.what.as_str()).collect()
@@ -145,14 +146,14 @@ fn row_of(
     now: Now,
 ) -> Result<Rollout, Denial> {
     let too_long = || {
-        let why = "the configuration is too long to be kept";
+        let why = "the configuration is too large to store";
         Denial::new(DenialKind::BadRequest, why, "split the fleet, or shorten its files")
     };
     let left = changes.len().saturating_sub(CHANGES_MAX);
     let mut changes: Vec<String> = changes.iter().take(CHANGES_MAX).map(|c| clip(c, CHANGE_MAX)).collect();
     changes.extend((left > 0).then(|| format!("and {left} more")));
     Ok(Rollout {
-        // The end rises with every one that is kept: no number is given twice.
+        // The journal sequence grows with every persisted rollout, so ids are unique.
         id: cx.journal.end.sequence + 1,
         at: now.wall,
         by: Subject(clip(&asker.by, SUBJECT_MAX)),
@@ -172,7 +173,7 @@ fn row_of(
     })
 }
 
-/// The change by which all take a configuration, and what is said of it.
+/// Builds the change that applies a configuration to all edges, and its reply.
 fn turning(cx: Context, live: &Live, asker: &Asker, passed: Passed, now: Now) -> (Change, Answer) {
     let Passed { turn, row, yes_remove, accept_gap } = passed;
     let (from, to) = (live.fleet.revision, turn.live.fleet.revision);

@@ -1,4 +1,4 @@
-//! What people ask: resolved against the fleet, judged by the kernel, recorded, then answered.
+//! Operator commands: resolved against the fleet, validated by the planner, recorded, then answered.
 
 use crate::protocol::effect::{Answer, Denial, DenialKind};
 use crate::protocol::input::Now;
@@ -27,16 +27,16 @@ pub(crate) fn ask_drain(
     let same = cx.current.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
     if let Some(same) = same.filter(|d| d.until.is_none() && lasting.is_none()) {
         let (id, by, why) = (same.id, &same.by.0, &same.reason);
-        let sentence = format!("drain #{id} of {} stands already (by {by}: {why})", place);
+        let sentence = format!("drain #{id} of {} is already active (by {by}: {why})", place);
         return Ok(Asked::Told(Answer { id, ..Answer::unchanged(vec![sentence]) }));
     }
     if same.is_none() && cx.current.intents.drains.len() >= intents::DRAINS_MAX {
-        let why = format!("{} drains stand already", intents::DRAINS_MAX);
+        let why = format!("{} drains are already active", intents::DRAINS_MAX);
         return Err(Denial::new(DenialKind::TooMany, why, "restore a place, or drain a provider as a whole"));
     }
     let until = lasting.map(|l| now.wall + l);
     let drain = Drain {
-        // The end rises with every drain that is kept: no id is given twice.
+        // The journal sequence grows with every persisted drain, so ids are unique.
         id: same.map_or(cx.journal.end.sequence + 1, |d| d.id),
         scope,
         service,
@@ -70,7 +70,7 @@ pub(crate) fn ask_drain(
     Ok(Asked::set_intents(intents, events, answer))
 }
 
-/// Nothing of the plan changes: it is put on record, and the shell makes the token.
+/// Records the invitation without changing the plan. The I/O task creates the token.
 pub(crate) fn ask_invite(
     fleet: &Fleet,
     asker: &Asker,
@@ -82,10 +82,10 @@ pub(crate) fn ask_invite(
     let found = fleet.vantages.iter().find(|v| v.name.as_str() == vantage).map(|v| v.name.clone());
     let Some(vantage) = found else {
         let known: Vec<&str> = fleet.vantages.iter().map(|v| v.name.as_str()).collect();
-        let lift = format!("name one of: {}; a new one is added to the configuration first", known.join(", "));
+        let lift = format!("name one of: {}; add a new vantage to the configuration first", known.join(", "));
         return Err(Denial::new(DenialKind::NotFound, format!("the fleet has no vantage `{vantage}`"), lift));
     };
-    let sentence = format!("the token lets one prober in as {vantage}, once");
+    let sentence = format!("the token lets one prober join as {vantage}, once");
     out.note(now, &asker.by, &asker.reason, EventKind::ProberInvited { vantage, until });
     Ok(Asked::Told(Answer::applied(0, vec![sentence])))
 }
@@ -107,7 +107,7 @@ pub(crate) fn ask_restore(
         return Err(Denial::new(
             DenialKind::Covered,
             why,
-            format!("restore {whole} for {of}, then drain the rest anew"),
+            format!("restore {whole} for {of}, then drain the rest again"),
         ));
     }
     let mut intents = cx.current.intents.clone();
@@ -120,9 +120,9 @@ pub(crate) fn ask_restore(
         })
         .collect();
     if ended.is_empty() {
-        sentences.push(format!("no drain of {place} stands"));
+        sentences.push(format!("no drain of {place} is active"));
     }
-    let leave = "may fill again once it is healthy, by the slow ramp, without waiting for minimum residency";
+    let leave = "may receive traffic again once it is healthy, by the slow ramp, without waiting for the dwell time";
     sentences.push(format!("{place} {leave}"));
     if dry_run {
         return Ok(Asked::Told(Answer::unchanged(sentences)));
@@ -136,7 +136,7 @@ pub(crate) fn ask_restore(
 /// Journals a database command; the caller forwards it once it is stored.
 pub(crate) fn ask_database(cx: Context, asker: &Asker, database: String, order: String) -> Asked {
     let events = vec![event(&asker.by, &asker.reason, EventKind::DatabaseOrdered { database, order })];
-    // With the intents as they are: only a change of these is answered after its write.
+    // Include the unchanged intents, because only a change with intents is answered after its write.
     Asked::set_intents(cx.current.intents.clone(), events, Answer::unchanged(Vec::new()))
 }
 
@@ -146,22 +146,22 @@ fn named(place: &str) -> Result<Place, Denial> {
 
 fn prolonged(drain: &Drain, place: &str, now: Wall) -> String {
     match drain.until {
-        Some(until) => format!("drain #{} of {place} stands already; it now ends in {}", drain.id, until - now),
-        None => format!("drain #{} of {place} stands already; it now lasts until restored", drain.id),
+        Some(until) => format!("drain #{} of {place} is already active; it now ends in {}", drain.id, until - now),
+        None => format!("drain #{} of {place} is already active; it now lasts until restored", drain.id),
     }
 }
 
-/// The refusal, and after its semicolon what would lift it.
+/// Splits the refusal at its last semicolon into the reason and the remedy.
 fn unsafe_drain(refusal: &DrainRefusal) -> Denial {
     let words = refusal.to_string();
     let (why, lift) = words.rsplit_once("; ").unwrap_or((&words, ""));
     Denial::new(DenialKind::Unsafe, why, lift)
 }
 
-/// The steps of a drain in sentences.
+/// Describes the steps of a drain.
 fn steps(preview: &DrainPreview, fleet: &Fleet, place: &str) -> Vec<String> {
     if preview.steps.is_empty() {
-        return vec![format!("{place} carries nothing now; the drain keeps it so")];
+        return vec![format!("{place} carries no traffic now; the drain keeps it empty")];
     }
     let mut sentences = Vec::new();
     for (number, step) in preview.steps.iter().enumerate() {

@@ -1,7 +1,7 @@
-//! A configuration on its way: one edge tries it, then all take it, or it goes back (decision 0094).
+//! Canary rollout of a configuration: one edge runs it first, then it is promoted to all edges or rolled back.
 //!
-//! Owns the trial that is under way, and the rows of all that were sent. Refuses to keep anything waiting that is due: whatever
-//! else changes what edges are told ends the trial. Taking it back needs no store.
+//! Tracks the running canary and the rollout history. A canary never delays other work: any other change to what edges
+//! are served ends it. Rolling back needs no store access.
 
 use crate::observe::canary::{self, Aftermath};
 use crate::observe::window::Window;
@@ -20,52 +20,52 @@ use tidegate_domain::{Fleet, Millis, Mono, Plan, Revision, Subject};
 use tidegate_planner::trial::{Fare, breaks, worse};
 use tidegate_store::record::{CommittedPlan, Decision, EventKind, Rollout, encode_rollout};
 
-/// The edge has so long to take it.
+/// Time allowed for the canary edge to acknowledge the configuration.
 const PATIENCE: Millis = Millis(10_000);
-/// Its requests are watched for a settle time, and for so long at the least: reports come once a second.
+/// The canary is watched for the settle time, but at least this long, because reports arrive once a second.
 const WATCH_MIN: Millis = Millis(5_000);
-/// For so long after a trial its edge still reports what it did under it.
+/// For this long after a canary ends, its edge's reports still cover it.
 const AFTER: Millis = Millis(3_000);
-/// One that another server leads is believed in for so long after the last word on it.
+/// A canary run by another server expires this long after the last update about it.
 const LED: Millis = Millis(60_000);
-/// The words of a stage, in bytes at most.
+/// Maximum bytes of a stage's explanation.
 const WHY_MAX: usize = 600;
 
-/// What is known of configurations that were sent.
+/// Rollout history and the running canary.
 #[derive(Debug, Default)]
 pub(crate) struct Rollouts {
     /// The newest row.
     pub(crate) newest: Option<Rollout>,
     pub(crate) trial: Option<OnTrial>,
-    /// Rows that the store does not hold as they are now.
+    /// Rows with changes that are not persisted yet.
     due: Vec<Rollout>,
-    /// Taken by all, and taken back, since the start.
+    /// Rollouts completed and rolled back since startup.
     pub(crate) ended: (u64, u64),
     after: Option<Aftermath>,
-    /// Another server leads a trial, whose edge may be connected here: until when it is believed in.
+    /// Expiry of a canary run by another server, whose edge may be connected here.
     led: Option<Mono>,
 }
 
-/// What the edge of `row` is served.
+/// Builds the canary plan for the edge of `row`.
 fn served(row: &Rollout, fleet: Arc<Fleet>, plan: Arc<Plan>) -> Trial {
     let Rollout { id, edge, group, .. } = row.clone();
     Trial { id, edge, group, fleet, plan }
 }
 
-/// What one edge tries.
+/// The plan served to a canary edge.
 #[derive(Debug)]
 pub(crate) struct OnTrial {
     pub(crate) passed: Passed,
     plan: Arc<Plan>,
-    /// When it was sent to the edge, and when the edge had taken it.
+    /// When the configuration was sent to the edge, and when the edge acknowledged it.
     sent: Mono,
     taken: Option<Mono>,
-    /// The edge's requests before, and since it has taken it.
+    /// The edge's request statistics before and since the acknowledgement.
     before: Fare,
     since: Fare,
-    /// The same two of each class that it had before.
+    /// The same pair for each class that the edge served before.
     classes: BTreeMap<String, (Fare, Fare)>,
-    /// It fared well for long enough.
+    /// Whether the canary has been healthy for long enough.
     pub(crate) passes: bool,
 }
 
@@ -91,22 +91,22 @@ impl OnTrial {
 }
 
 impl Rollouts {
-    /// What stands from now on.
+    /// Makes `row` the newest and queues it for writing.
     fn is_now(&mut self, row: &Rollout) {
         self.due.retain(|d| d.id != row.id);
         self.due.push(row.clone());
         self.newest = Some(row.clone());
     }
 
-    /// Another server keeps the rows.
+    /// Drops unwritten rows, because another server now writes them.
     pub(crate) fn forget(&mut self) {
         self.due.clear();
     }
 
-    /// These rows are in the store.
+    /// Marks these rows as persisted.
     pub(crate) fn kept(&mut self, rows: &[Rollout]) {
         for row in rows {
-            // What was taken is taken, whatever was believed while nobody knew whether it had been kept.
+            // A persisted promotion is final, whatever was assumed while the write's outcome was unknown.
             self.due.retain(|d| d.id != row.id || (d != row && row.stage != Taken));
             if self.newest.as_ref().is_none_or(|n| n.id < row.id || row.stage == Taken) {
                 self.newest = Some(row.clone());
@@ -114,7 +114,8 @@ impl Rollouts {
         }
     }
 
-    /// A report of the edge on trial, or just after: it speaks of the trial alone.
+    /// Returns whether the report is from a current or just-ended canary edge, in which case it counts only towards the
+    /// canary.
     pub(crate) fn speaks_of_trial(&mut self, load: &LoadIn, at: Mono) -> bool {
         let LoadIn::Reported { edge, classes, .. } = load else { return false };
         if let Some(trial) = self.trial.as_mut().filter(|t| t.passed.row.edge == *edge) {
@@ -132,7 +133,7 @@ impl Rollouts {
         self.after.as_ref().is_some_and(|a| a.edge == *edge && at < a.until)
     }
 
-    /// Takes what is said of the trial, and does what the table says.
+    /// Applies a canary event according to the transition table.
     pub(crate) fn said(&mut self, word: Word, how: &str, out: &mut Outbox, now: Now) {
         let Some(trial) = &mut self.trial else { return };
         let Some(step) = stages::next(trial.passed.row.stage, word) else { return };
@@ -149,7 +150,7 @@ impl Rollouts {
         self.stands(row, out, now);
     }
 
-    /// The trial's plan is recorded, as `decision`, in the journal's entry `sequence`: the edge may have it.
+    /// Serves the canary plan now that it is recorded as `decision` at journal entry `sequence`.
     pub(crate) fn begin_trial(
         &mut self,
         mut trial: OnTrial,
@@ -168,22 +169,22 @@ impl Rollouts {
         out.push(Effect::Tell(told_decision(sequence, now.mono, decision)));
     }
 
-    /// The edge is served as all others from now on.
+    /// Returns the canary edge to the common plan.
     pub(crate) fn end_trial(&mut self, out: &mut Outbox, now: Now) {
         let Some(trial) = self.trial.take() else { return };
         self.after = Some(Aftermath { edge: trial.passed.row.edge, until: now.mono + AFTER });
         out.push(Effect::Try(None));
     }
 
-    /// Keeps how a rollout stands, and tells it.
+    /// Records a rollout's new stage and announces it.
     fn stands(&mut self, row: Rollout, out: &mut Outbox, now: Now) {
         self.is_now(&row);
         let Rollout { id, to, edge, stage, why: words, decision, .. } = row;
         out.note_of(now, "server", Some(decision), EventKind::RolloutMoved { id, to, edge, stage, words });
     }
 
-    /// A trial that was led by whoever drove before is taken back: what was seen of it is lost. No edge here is served it: what stands
-    /// was taken first.
+    /// Rolls back a canary started by the previous leader, because its measurements are lost. No edge here is served
+    /// it, since the persisted state was loaded first.
     pub(crate) fn take_back_orphan(&mut self, out: &mut Outbox, now: Now) {
         let orphan = self.newest.clone().filter(|_| self.trial.is_none());
         if let Some(row) = orphan
@@ -194,7 +195,7 @@ impl Rollouts {
         }
     }
 
-    /// What an edge tries that another server leads: it may be connected here.
+    /// Serves a canary run by another server, whose edge may be connected here.
     pub(crate) fn follow_trial(
         &mut self,
         trial: Option<(CommittedPlan, Fleet)>,
@@ -211,14 +212,14 @@ impl Rollouts {
         }
     }
 
-    /// Who leads a trial ends it in time. One whose end cannot be seen, because the store is away, is over.
+    /// Expires another server's canary when its end cannot be seen because the store is unavailable.
     pub(crate) fn leave_trial(&mut self, out: &mut Outbox, now: Now) {
         if self.led.take_if(|until| *until <= now.mono).is_some() {
             out.push(Effect::Try(None));
         }
     }
 
-    /// What the shell sees of the edge on trial.
+    /// Handles a change in the canary edge's state.
     pub(crate) fn tried(&self, id: u64, seen: Tried) -> Option<(Word, String)> {
         self.trial.as_ref().filter(|t| t.passed.row.id == id).map(|_| match seen {
             Tried::Taken => (Word::Took, String::new()),
@@ -227,16 +228,16 @@ impl Rollouts {
         })
     }
 
-    /// Whether `node` tries a configuration; the decision that planned it.
+    /// If `node` is the canary edge, returns the decision that planned the canary.
     pub(crate) fn on_trial(&self, node: &str) -> Option<u64> {
         let row = self.trial.as_ref().map(|t| &t.passed.row);
         row.filter(|r| r.edge == node).map(|r| r.decision)
     }
 
-    /// Looks how the edge fares. What got worse is taken back at once.
+    /// Checks the canary's request statistics, and rolls back immediately on a regression.
     pub(crate) fn watch_trial(&mut self, fleet: Option<&Fleet>, now: Now) -> Option<(Word, String)> {
         let watch = fleet.map_or(WATCH_MIN, |fleet| fleet.rules.settle.max(WATCH_MIN));
-        // Also once it has passed: it may have to wait for the store.
+        // Keep checking after it has passed, because promotion may have to wait for the store.
         let trial = self.trial.as_mut()?;
         let taken = trial.taken.filter(|_| trial.passed.row.stage == Watched);
         match taken {
@@ -252,7 +253,7 @@ impl Rollouts {
         }
     }
 
-    /// A person ends the trial.
+    /// Ends the canary at an operator's request.
     pub(crate) fn ask_withdraw(
         &mut self,
         asker: &Asker,
@@ -262,7 +263,7 @@ impl Rollouts {
     ) -> Result<Asked, Denial> {
         let row = self.trial.as_ref().map(|t| &t.passed.row).filter(|r| id.is_none_or(|id| id == r.id));
         let Some(Rollout { id, to, edge, .. }) = row else {
-            let lift = "`tidegate config history` shows what came of each";
+            let lift = "`tidegate config history` shows the outcome of each rollout";
             return Err(Denial::new(DenialKind::NotFound, "no edge is trying that configuration", lift));
         };
         let sentences = vec![format!("configuration {to} is taken back at edge {edge}; no other edge has seen it")];
@@ -271,7 +272,8 @@ impl Rollouts {
         Ok(Asked::Told(answer))
     }
 
-    /// The rows that go with a write, as puts. What stood before there were any begins the history.
+    /// Returns the rollout rows to include in a write. If there is no history yet, the current configuration becomes
+    /// its first row.
     pub(crate) fn config_rows(
         &self,
         rows: &mut Vec<Rollout>,
@@ -310,7 +312,7 @@ impl Rollouts {
             sequence: 0,
             plan: None,
             stage: Taken,
-            why: "it stood when this history began".to_owned(),
+            why: "it was active when this history began".to_owned(),
             ended: Some(now.wall),
         })
     }

@@ -16,11 +16,11 @@ use tidegate_store::record::{
     chunk_input, encode_committed_plan, encode_named_intents, output_hash,
 };
 
-/// A decision names so many moves at most: its entry must fit behind one key. A replay shows all.
+/// Maximum moves listed in a decision, so that its entry fits in one store value. A replay shows all moves.
 const MOVES_MAX: usize = 128;
-/// The reason of a named move, in bytes at most.
+/// Maximum bytes of a listed move's reason.
 const WHY_MAX: usize = 200;
-/// The one-line summary of a decision, in bytes at most.
+/// Maximum bytes of a decision's one-line summary.
 const SUMMARY_MAX: usize = 2_000;
 
 /// A write that is ready to be sent.
@@ -30,7 +30,7 @@ pub(crate) struct Transaction {
     pub(crate) pending: Pending,
 }
 
-/// A write under way: what becomes true when it is kept.
+/// A write in flight, with the changes to apply once it is durable.
 #[derive(Debug)]
 pub(crate) struct Pending {
     pub(crate) number: u64,
@@ -41,21 +41,21 @@ pub(crate) struct Pending {
     pub(crate) intents: Option<Intents>,
     pub(crate) output: Option<CycleOutput>,
     pub(crate) decision: Option<Decision>,
-    /// What one edge may have then.
+    /// The canary to start.
     pub(crate) trial: Option<Box<OnTrial>>,
-    /// Configurations that were sent, as they stand then.
+    /// Updated rollout rows.
     pub(crate) rows: Vec<Rollout>,
-    /// When the cycle ran that it comes of.
+    /// Time of the cycle that produced this write.
     pub(crate) cycled: Mono,
     pub(crate) documents: bool,
     pub(crate) asked: Option<(Asker, Answer)>,
     pub(crate) safety: bool,
-    /// The senses went on while it was in doubt: what they know is newer than its output.
+    /// Observations advanced while the outcome was unknown, so they are newer than `output`.
     pub(crate) sensed: bool,
 }
 
 impl Pending {
-    /// Waiting events and nothing else.
+    /// A write that holds only queued events.
     pub(crate) fn of_events() -> Self {
         Self {
             number: 0,
@@ -77,32 +77,32 @@ impl Pending {
     }
 }
 
-/// Where a write stands.
+/// The state of a pending write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// The store has it, since then.
+    /// In flight since this time.
     UnderWay(Mono),
-    /// The store has it and has not answered for too long. Only its answer can end this: a head that is read while the
-    /// write is still under way says nothing about it.
+    /// In flight for too long. Only the store's response ends this phase, because reading the head proves nothing while
+    /// the write is in flight.
     Overdue,
-    /// It may have been kept; the head is being read.
+    /// The outcome is unknown and the head is being read.
     HeadAsked,
-    /// It may have been kept; the head is read again at this moment.
+    /// The outcome is unknown. The head is read again at this time.
     HeadLater(Mono),
 }
 
-/// A cycle that was run, and what is to become of it.
+/// A completed cycle and how to commit it.
 pub(crate) struct Outcome {
     pub(crate) live: Live,
     pub(crate) input: CycleInput,
     pub(crate) output: CycleOutput,
     pub(crate) moved: bool,
     pub(crate) safety: bool,
-    /// One edge tries it: the generation that all have stands on.
+    /// The canary edge, if any. The other edges stay on the current generation.
     pub(crate) tries: Option<String>,
 }
 
-/// Blobs and the roots that name them.
+/// Blobs to write, with their hashes.
 #[derive(Default)]
 pub(crate) struct Bodies(pub(crate) Vec<(BlobHash, Vec<u8>)>);
 
@@ -113,7 +113,7 @@ impl Bodies {
         Ok(chunked.root)
     }
 
-    /// Roots of the input and of its fleet.
+    /// Returns the root hashes of the input and of its fleet.
     fn keep_input(&mut self, input: &CycleInput) -> Result<(BlobHash, BlobHash), BlobError> {
         let chunked = chunk_input(input)?;
         self.0.extend(chunked.blobs);
@@ -137,7 +137,7 @@ pub(crate) fn prepare(
     now: Now,
 ) -> Result<Transaction, Box<EncodeFailure>> {
     let Change { turn, intents, rollout, events, asked } = change;
-    // A store that was emptied under this server has forgotten what people asked for.
+    // If the store was wiped while this server ran, the intents must be written again.
     let intents = intents.or_else(|| (!cx.current.intents_stored).then(|| cx.current.intents.clone()));
     let mut draft = cx.journal.draft(now, events);
     let (bodies, decision, documents) = match fill(cx, term, &mut draft, turn.as_ref(), intents.as_ref(), &outcome) {
@@ -162,7 +162,7 @@ pub(crate) fn prepare(
     Ok(Transaction { draft, bodies, pending })
 }
 
-/// Plans under a configuration that passed, records the plan, and lets one edge have it.
+/// Plans with a validated configuration, records the plan, and starts a canary on one edge.
 pub(crate) fn try_first(
     cx: Context,
     term: u64,
@@ -194,7 +194,7 @@ pub(crate) fn try_first(
             return Err(Denial::new(DenialKind::BadRequest, why, lift));
         }
     };
-    // The decision ends the draft.
+    // The decision is the draft's last entry.
     let (id, sequence) = (decision.id, draft.end.sequence);
     let row = Rollout { decision: id, sequence, plan: Some(root), stage: Trying, ended: None, ..passed.row };
     let plan = Arc::new(outcome.output.state.plan.unwrap_or_default());
@@ -205,7 +205,7 @@ pub(crate) fn try_first(
     Ok(Transaction { draft, bodies, pending })
 }
 
-/// Puts the heads that change into the draft; gives their bodies, the decision, and whether documents are among them.
+/// Adds the changed head keys to the draft. Returns their blobs, the decision, and whether documents are included.
 fn fill(
     cx: Context,
     term: u64,
@@ -233,7 +233,7 @@ fn fill(
     Ok((bodies, decision, documents.is_some()))
 }
 
-/// The decision as the last entry of the draft, and the root of its plan.
+/// Appends the decision to the draft. Returns it with the root hash of its plan.
 fn draft_decision(
     cx: Context,
     term: u64,
@@ -286,17 +286,17 @@ fn draft_decision(
     Ok((decision, root))
 }
 
-/// A decision in one line: its moves, gathered by kind and cause.
+/// Summarises a decision in one line, grouping its moves by kind and cause.
 pub(crate) fn summary(live: &Live, before: Option<&Plan>, output: &CycleOutput) -> String {
     let fleet = &live.fleet;
     let moves = &output.report.moves;
     if moves.is_empty() {
-        // Indexes of another fleet cannot be compared: then the whole plan is new.
+        // Indexes of different fleets are not comparable, so the whole plan counts as new.
         let comparable = before.zip(output.state.plan.as_ref()).filter(|(b, a)| b.fleet == a.fleet);
         let besides = comparable.map(|(b, a)| tidegate_planner::why::change_sentence(b, a, fleet)).unwrap_or_default();
         return match (before, besides.as_str()) {
             (None, _) => "the first plan is set".to_owned(),
-            (Some(_), "") => "the plan is set anew; no weight moves".to_owned(),
+            (Some(_), "") => "the plan is rebuilt; no weight moves".to_owned(),
             (Some(_), besides) => format!("no weight moves: {}", clip(besides, SUMMARY_MAX)),
         };
     }

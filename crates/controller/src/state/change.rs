@@ -7,14 +7,14 @@ use crate::storage::outbox::Outbox;
 use tidegate_domain::Intents;
 use tidegate_store::record::{Event, EventKind, Rollout};
 
-/// Who asks, and why.
+/// The caller of a command and their reason.
 #[derive(Debug)]
 pub(crate) struct Asker {
-    /// For the answer; none: a configuration on its way from one edge to all.
+    /// Identifies the reply. `None` when a canary configuration is being promoted to all edges.
     pub(crate) ticket: Option<Ticket>,
     pub(crate) by: String,
     pub(crate) reason: String,
-    /// What is asked, as a noun.
+    /// The command as a noun phrase.
     pub(crate) asked: String,
 }
 
@@ -27,7 +27,7 @@ impl Asker {
         out.extend(self.ticket.map(|ticket| Effect::Answer { ticket, answer: Err(denial) }));
     }
 
-    /// Denies, and puts it on record.
+    /// Rejects the command and records the rejection.
     pub(crate) fn refuse(&self, denial: Denial, out: &mut Outbox, now: Now) {
         let (asked, why) = (self.asked.clone(), denial.describe());
         out.note(now, &self.by, &self.reason, EventKind::Refused { asked, why });
@@ -35,20 +35,20 @@ impl Asker {
     }
 }
 
-/// A question in line.
+/// A queued command.
 #[derive(Debug)]
 pub(crate) struct Waiting {
     pub(crate) asker: Asker,
     pub(crate) ask: Ask,
 }
 
-/// What a question comes to.
+/// The result of evaluating a command.
 pub(crate) enum Asked {
-    /// Nothing changes.
+    /// Nothing changes; reply immediately.
     Told(Answer),
-    /// This is to be written, then answered so.
+    /// Persist the change, then reply.
     Changes(Box<Change>, Answer),
-    /// One edge is to have this, then it is answered so. The change is what would make it everybody's.
+    /// Start a canary on one edge, then reply. The change would apply it to all edges.
     Tries(Box<(Passed, Change)>, Answer),
 }
 
@@ -59,27 +59,27 @@ impl Asked {
     }
 }
 
-/// What people or time add to a cycle.
+/// Changes that a command or an expiry adds to a cycle.
 #[derive(Debug, Default)]
 pub(crate) struct Change {
     pub(crate) turn: Option<Turn>,
     pub(crate) intents: Option<Intents>,
-    /// The configuration's row, where it turns.
+    /// The rollout row, if the configuration changes.
     pub(crate) rollout: Option<Rollout>,
-    /// Written and told only with the change itself.
+    /// Events that are written and announced only together with the change.
     pub(crate) events: Vec<Event>,
-    /// Who waits for the answer.
+    /// The caller waiting for a reply.
     pub(crate) asked: Option<(Asker, Answer)>,
 }
 
-/// A new fleet and its documents, whole.
+/// A configuration change: the new fleet and all of its documents.
 #[derive(Debug, Clone)]
 pub(crate) struct Turn {
     pub(crate) live: Live,
     pub(crate) documents: Vec<(String, Vec<u8>)>,
 }
 
-/// A configuration that passed every check, and with what leave.
+/// A configuration that passed every check, and the override flags used.
 #[derive(Debug, Clone)]
 pub(crate) struct Passed {
     pub(crate) turn: Turn,

@@ -30,14 +30,14 @@ impl Context<'_> {
         let (live, state) = match &change.turn {
             None => (old.clone(), (*self.current.state).clone()),
             Some(Turn { live: new, .. }) => {
-                // Until the change is kept, reports still come in under the fleet that stands.
+                // Until the change is durable, reports still arrive under the current fleet.
                 view.reports = self.observed.reports.turned(&old.fleet, &new.fleet);
                 let mut demand = self.observed.demand.clone();
                 demand.turn(&old.fleet, &new.fleet);
                 let economy = self.observed.economy.turned(&old.fleet, &new.fleet);
                 view.measured_demand = economy.with_demand(demand.measured(), now.wall);
                 view.weighed = economy.weighed;
-                // Its indexes are of the fleet before: measured anew within seconds.
+                // These use the old fleet's indexes, and are measured again within seconds.
                 view.traffic.clear();
                 view.endpoints.clear();
                 view.pods = self.observed.clusters.view(&new.fleet, now.mono);

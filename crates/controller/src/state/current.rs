@@ -8,12 +8,12 @@ use std::sync::Arc;
 use tidegate_domain::{Fleet, Intents, Mask, State};
 use tidegate_store::record::EventKind;
 
-/// Fleet, policy and what follows from both.
+/// The active fleet, its policy mask, and data derived from both.
 #[derive(Debug, Clone)]
 pub(crate) struct Live {
     pub(crate) fleet: Arc<Fleet>,
     pub(crate) mask: Arc<Mask>,
-    /// Losses without a plan that serves everything, in sentences.
+    /// Descriptions of the failures for which no plan serves all demand.
     pub(crate) gaps: Arc<Vec<String>>,
 }
 
@@ -21,14 +21,14 @@ pub(crate) struct Live {
 #[derive(Debug, Default)]
 pub(crate) struct Current {
     pub(crate) live: Option<Live>,
-    /// Shared with the picture for readers, which is made after every step.
+    /// Shared with the read snapshot built after every step.
     pub(crate) state: Arc<State>,
     pub(crate) intents: Intents,
     pub(crate) documents_stored: bool,
-    /// The store holds the intents, or there have never been any.
+    /// Whether the store holds the intents, or there have never been any.
     pub(crate) intents_stored: bool,
     pub(crate) documents: Vec<(String, Vec<u8>)>,
-    /// Ends of overrides that were announced; those that no longer stand are forgotten.
+    /// Overrides whose upcoming expiry was announced. Inactive ones are dropped.
     announced: BTreeSet<Override>,
 }
 
@@ -38,7 +38,7 @@ impl Current {
         self.live.as_ref().map(|live| &*live.fleet)
     }
 
-    /// Overrides that end within 15 minutes are announced once.
+    /// Announces, once each, overrides that expire within 15 minutes.
     pub(crate) fn announce(&mut self, out: &mut Outbox, now: Now) {
         let Some(live) = &self.live else { return };
         let soon = intents::ending_soon(&live.fleet, &self.intents, now.wall);

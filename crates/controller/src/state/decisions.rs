@@ -9,19 +9,18 @@ use std::sync::Arc;
 use tidegate_domain::{Fleet, Mono, Plan, Wall};
 use tidegate_store::record::{Decision, EventKind};
 
-/// Generations whose decision is known; edges that speak of an older one are far behind.
+/// Number of recent generations whose decision id is remembered. Edges on older ones are far behind.
 const DECISIONS_MAX: usize = 256;
 
 /// The newest committed decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastDecision {
-    /// Its id.
     pub id: u64,
-    /// When.
+    /// Wall-clock time.
     pub at: Wall,
-    /// The cycle that made it, by this process's clock; none: another process made it.
+    /// Time of the cycle that made it, by this process's clock. `None` if another process made it.
     pub mono: Option<Mono>,
-    /// In a sentence.
+    /// One-line summary.
     pub summary: String,
     /// When every edge then connected had acknowledged it.
     pub acked: Option<Mono>,
@@ -34,10 +33,10 @@ pub(crate) struct Decisions {
     pub(crate) decision_id: u64,
     pub(crate) last_decision_sequence: u64,
     pub(crate) last_decision: Option<LastDecision>,
-    /// Generations and their decisions, the newest last.
+    /// (generation, decision id) pairs, newest last.
     decisions: VecDeque<(u64, u64)>,
     pub(crate) published: Option<Arc<Plan>>,
-    /// The newest generation that all edges hold.
+    /// The newest generation that all edges have acknowledged.
     acked: u64,
     pub(crate) superseded: u64,
     pub(crate) refused: u64,
@@ -54,7 +53,7 @@ impl Decisions {
         self.decisions.iter().find(|d| d.0 == generation).map(|d| d.1)
     }
 
-    /// Remembers which decision a generation came of: what edges say names the generation.
+    /// Records which decision produced a generation, because edges refer to generations.
     pub(crate) fn remember(&mut self, generation: u64, decision: u64) {
         self.decisions.push_back((generation, decision));
         if self.decisions.len() > DECISIONS_MAX {
@@ -73,7 +72,7 @@ impl Decisions {
         }
         let Some(last) = self.last_decision.as_mut().filter(|l| l.acked.is_none()) else { return };
         last.acked = Some(now.mono);
-        // One that another process made was acknowledged to that one, or never: there is nothing to measure.
+        // There is no latency to measure for a decision made by another process.
         let Some(made) = last.mono else { return };
         let (id, after) = (last.id, now.mono.since(made));
         let kind = EventKind::Acked {
@@ -100,7 +99,7 @@ impl Decisions {
         self.decision_id = decision.id;
         self.last_decision_sequence = sequence;
         self.published = Some(Arc::clone(&plan));
-        // One that not all edges had acknowledged never will be: it is counted apart.
+        // A decision that some edges have not acknowledged by now never will be, so count it as superseded.
         self.superseded +=
             u64::from(self.last_decision.as_ref().is_some_and(|l| l.acked.is_none() && l.mono.is_some()));
         let (id, at, summary) = (decision.id, decision.at, decision.summary.clone());

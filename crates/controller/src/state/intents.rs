@@ -1,4 +1,4 @@
-//! Standing intents: what people asked for, kept by id, ended by time.
+//! Operator intents: resolving their scope, ending them, and expiry.
 
 use crate::protocol::effect::{Denial, DenialKind};
 use crate::storage::journal::event;
@@ -9,20 +9,20 @@ use tidegate_domain::{
 };
 use tidegate_store::record::{Event, EventKind, Place};
 
-/// How long an aborted ramp keeps voluntary and economic moves away.
+/// How long voluntary and economic moves are blocked after a ramp is aborted.
 pub(crate) const ABORT_LASTS: Millis = Millis(3_600_000);
-/// Drains that may stand at once, and restores: together they have to fit behind one key of the store.
+/// Maximum active drains and restores. Together they must fit in one store value.
 pub(crate) const DRAINS_MAX: usize = 100;
 const RESTORES_MAX: usize = 50;
-/// Reason and subject of a standing drain, in bytes at most: all intents have to fit behind one key.
+/// Maximum bytes of a drain's reason and subject. All intents must fit in one store value.
 pub(crate) const REASON_MAX: usize = 200;
 pub(crate) const SUBJECT_MAX: usize = 64;
-/// Drains that one write ends; more end with the next.
+/// Maximum drains expired per write. The rest expire with the next write.
 const EXPIRED_MAX: usize = 8;
-/// An override's end is announced so long before it.
+/// Advance notice of an override's expiry.
 const ANNOUNCE: Millis = Millis(15 * 60_000);
 
-/// `aws` or `aws/us-east-1`, found in the fleet.
+/// Resolves `aws` or `aws/us-east-1` against the fleet.
 pub(crate) fn scope(fleet: &Fleet, place: &str) -> Result<Scope, Denial> {
     let found = if place.contains('/') {
         RegionName::new(place).ok().and_then(|n| fleet.region(&n)).map(Scope::Region)
@@ -40,7 +40,7 @@ pub(crate) fn scope(fleet: &Fleet, place: &str) -> Result<Scope, Denial> {
     })
 }
 
-/// A service by name, found in the fleet.
+/// Resolves a service name against the fleet.
 pub(crate) fn service(fleet: &Fleet, name: Option<&str>) -> Result<Option<ServiceIx>, Denial> {
     let Some(name) = name else { return Ok(None) };
     Name::new(name).ok().and_then(|n| fleet.service(&n)).map(Some).ok_or_else(|| {
@@ -53,7 +53,7 @@ pub(crate) fn service(fleet: &Fleet, name: Option<&str>) -> Result<Option<Servic
     })
 }
 
-/// The place in words.
+/// Returns the name of a scope.
 pub(crate) fn place(fleet: &Fleet, scope: Scope) -> String {
     match scope {
         Scope::Provider(p) => fleet.providers[p.at()].name.to_string(),
@@ -61,7 +61,8 @@ pub(crate) fn place(fleet: &Fleet, scope: Scope) -> String {
     }
 }
 
-/// What a restore ends: drains of the same place, or of a region within it, for the same service or all.
+/// Whether a restore ends the drain: it must cover the same location or a region within it, and the same service or all
+/// services.
 pub(crate) fn ended_by(fleet: &Fleet, drain: &Drain, scope: Scope, service: Option<ServiceIx>) -> bool {
     let inside = match (scope, drain.scope) {
         (a, b) if a == b => true,
@@ -71,7 +72,7 @@ pub(crate) fn ended_by(fleet: &Fleet, drain: &Drain, scope: Scope, service: Opti
     inside && (service.is_none() || service == drain.service)
 }
 
-/// A drain that a restore of `scope` would not end, though it covers the whole of it.
+/// Finds a drain that covers all of `scope` but that restoring `scope` would not end.
 pub(crate) fn wider<'a>(
     fleet: &Fleet,
     drains: &'a [Drain],
@@ -88,7 +89,7 @@ pub(crate) fn wider<'a>(
     })
 }
 
-/// Puts a restore on record and ends the drains that it covers; returns these.
+/// Records a restore, then ends and returns the drains that it covers.
 pub(crate) fn restore(
     fleet: &Fleet,
     intents: &mut Intents,
@@ -106,21 +107,21 @@ pub(crate) fn restore(
     ended
 }
 
-/// What time has ended.
+/// Intents that have expired.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ended {
     pub(crate) drains: Vec<Drain>,
     pub(crate) pauses: Vec<MoveKind>,
-    /// Words on these providers' APIs.
+    /// Providers whose API override expired.
     pub(crate) words: Vec<ProviderIx>,
-    /// Leaves and aborts that end without a word of their own.
+    /// Whether restores or ramp aborts expired. These have no event of their own.
     pub(crate) others: bool,
 }
 impl Ended {
     pub(crate) fn is_empty(&self) -> bool {
         self.drains.is_empty() && self.pauses.is_empty() && self.words.is_empty() && !self.others
     }
-    /// For the journal.
+    /// Returns the events to journal.
     pub(crate) fn events(&self, fleet: &Fleet) -> Vec<Event> {
         let drains = self.drains.iter().filter_map(|drain| {
             let place = Place::new(&place(fleet, drain.scope)).ok()?;
@@ -128,17 +129,17 @@ impl Ended {
             Some(event("expiry", &drain.reason, EventKind::DrainExpired { id: drain.id, place, service }))
         });
         let resumed = |kind: &MoveKind| {
-            event("expiry", "the pause reached its end", EventKind::AutomationResumed { kind: *kind })
+            event("expiry", "the pause expired", EventKind::AutomationResumed { kind: *kind })
         };
         let word = |of: &ProviderIx| {
             let provider = fleet.providers[of.at()].name.clone();
-            event("expiry", "it reached its end", EventKind::ApiWordEnded { provider })
+            event("expiry", "the override expired", EventKind::ApiWordEnded { provider })
         };
         drains.chain(self.pauses.iter().map(resumed)).chain(self.words.iter().map(word)).collect()
     }
 }
 
-/// Takes out what has ended by `wall`.
+/// Removes the intents that have expired by `wall`.
 pub(crate) fn expire(intents: &mut Intents, wall: Wall) -> Ended {
     let mut ended = Ended::default();
     let mut room = EXPIRED_MAX;
@@ -170,7 +171,7 @@ pub(crate) fn expire(intents: &mut Intents, wall: Wall) -> Ended {
     ended
 }
 
-/// An override and the moment at which it ends by itself.
+/// An override and its expiry time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Override {
     Drain(u64, Wall),
@@ -179,7 +180,7 @@ pub(crate) enum Override {
     ApiWord(ProviderIx, Wall),
 }
 
-/// For each kind of override the next moment at which one ends by itself.
+/// Returns the next expiry time of each kind of override.
 pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str, Option<Wall>> {
     let until = |switch: &Switch| match switch {
         Switch::Paused { until, .. } => *until,
@@ -204,7 +205,7 @@ pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str,
     ];
     let mut next = BTreeMap::new();
     for (kind, end) in drains.chain(others) {
-        // What has ended already only waits for the store.
+        // Skip overrides that have already expired and are only waiting for the store.
         let end = end.filter(|e| *e > wall);
         let first: &mut Option<Wall> = next.entry(kind).or_default();
         *first = first.iter().copied().chain(end).min();
@@ -212,7 +213,7 @@ pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str,
     next
 }
 
-/// Overrides that end within the next 15 minutes, with words.
+/// Returns the overrides that expire within 15 minutes, with a message for each.
 pub(crate) fn ending_soon(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<(Override, String)> {
     let soon = |until: Option<Wall>| until.filter(|u| *u > wall && *u - wall <= ANNOUNCE);
     let drains = intents.drains.iter().filter_map(|d| {
@@ -231,7 +232,7 @@ pub(crate) fn ending_soon(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<(
     });
     let words = intents.api_words.iter().filter_map(|w| {
         let (until, name) = (soon(Some(w.until))?, &fleet.providers[w.provider.at()].name);
-        Some((Override::ApiWord(w.provider, until), format!("the word on the API of {name} ends in {}", until - wall)))
+        Some((Override::ApiWord(w.provider, until), format!("the override for the API of {name} ends in {}", until - wall)))
     });
     let abort = soon(intents.ramps_aborted_until)
         .map(|until| (Override::Abort(until), format!("the hold on ramps after an abort ends in {}", until - wall)));

@@ -1,4 +1,4 @@
-//! What readers get: one immutable picture after every step, never the controller itself.
+//! The immutable snapshot that readers get after every step, in place of access to the controller.
 
 use crate::observe::economy::Economy;
 use crate::observe::loads::{self, Connected, DrainPhase, DrainProgress, Loads};
@@ -13,103 +13,101 @@ use tidegate_domain::{
 };
 use tidegate_store::record::{Driver, Rollout};
 
-/// An alarm that stands.
+/// An active alarm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlarmLine {
-    /// Which.
     pub alarm: Alarm,
-    /// In a sentence.
+    /// Human-readable description.
     pub text: String,
-    /// Since when.
+    /// When it was raised.
     pub since: Mono,
 }
 
-/// What the edges measured, as the last cycle read it.
+/// Edge measurements as read by the last cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AtEdges {
     /// Demand, where it exceeds the declared one.
     pub demand: Vec<(ClassIx, GroupIx, MilliRps)>,
-    /// Requests and errors by place.
+    /// Requests and errors by site.
     pub traffic: Vec<Traffic>,
-    /// The same of endpoints that are told apart.
+    /// Requests and errors of outlier endpoints.
     pub endpoints: Vec<EndpointTraffic>,
 }
 
 /// Everything that the operator API shows.
 #[derive(Debug, Clone)]
 pub struct Model {
-    /// The fleet.
     pub fleet: Arc<Fleet>,
-    /// Policy's answers.
+    /// The policy mask.
     pub mask: Arc<Mask>,
     /// The committed plan; none before the first.
     pub plan: Option<Arc<Plan>>,
     /// Its generation.
     pub generation: u64,
-    /// The term of this server, the last one that it had.
+    /// The last term that this server held.
     pub term: u64,
-    /// Whether this server decides; one that does not follows another.
+    /// Whether this server is the leader.
     pub drives: bool,
-    /// Which of several servers drives; none: this one has its store alone, or has seen nobody drive for some seconds.
+    /// The current leader. `None` if this server is standalone or has seen no leader for some seconds.
     pub driver: Option<Driver>,
-    /// The kernel's memory.
+    /// The planner's state.
     pub state: Arc<State>,
     /// Verdicts of the last cycle.
     pub verdicts: Arc<Vec<Verdict>>,
     /// Explanation of the last cycle.
     pub report: Arc<Report>,
-    /// What the last cycle read of vantages.
+    /// Vantage reports as read by the last cycle.
     pub reports: Arc<Vec<Option<VantageReport>>>,
-    /// What the last cycle read of the edges.
+    /// Edge measurements as read by the last cycle.
     pub at_edges: Arc<AtEdges>,
-    /// What the last cycle read of clusters and pods.
+    /// Cluster and pod observations as read by the last cycle.
     pub pods: Arc<PodView>,
-    /// What edges report of their load.
+    /// The edges' load reports.
     pub loads: Arc<Loads>,
-    /// Prices, books and rulings.
+    /// Prices, cost state and cost decisions.
     pub economy: Arc<Economy>,
-    /// Standing intents.
+    /// Active intents.
     pub intents: Arc<Intents>,
     /// The newest decision.
     pub decision: Option<LastDecision>,
-    /// The configuration that was sent last, and how far it is.
+    /// The most recent rollout and its progress.
     pub rollout: Option<Rollout>,
-    /// Configurations taken by all, and taken back from one edge, since the start.
+    /// Rollouts completed and canaries rolled back since startup.
     pub rollouts: (u64, u64),
-    /// Standing alarms.
+    /// Active alarms.
     pub alarms: Vec<AlarmLine>,
-    /// Losses without a plan that serves everything, in sentences.
+    /// Descriptions of the failures for which no plan serves all demand.
     pub gaps: Arc<Vec<String>>,
     /// When the last cycle ran.
     pub cycled: Mono,
-    /// The same by the clock of windows.
+    /// When the last cycle ran, by the wall clock.
     pub cycled_at: Wall,
     /// Cycles run.
     pub cycles: u64,
     /// Plans that the checker refused.
     pub refused: u64,
-    /// Plans that the store did not keep, or that waited for it.
+    /// Plans that the store rejected or delayed.
     pub held: u64,
     /// Decisions that were followed by another before all edges had acknowledged them.
     pub superseded: u64,
-    /// Configured vantages that were members of the gossip and are lost to it.
+    /// Configured vantages that have dropped out of the gossip.
     pub lost_members: Vec<LostMember>,
-    /// Reports of no use, by reason.
+    /// Discarded reports, by reason.
     pub unused: BTreeMap<Unused, u64>,
     /// Journal entries lost.
     pub journal_dropped: u64,
-    /// The store.
+    /// Store health.
     pub store: StoreState,
 }
 
 impl Model {
-    /// Whether nobody drives, for all that this server can know: one that does not reach the store cannot.
+    /// Whether this server knows that there is no leader. It cannot know while the store is unreachable.
     #[must_use]
     pub fn nobody_drives(&self) -> bool {
         !self.drives && self.driver.is_none() && !matches!(self.store, StoreState::Unavailable { .. })
     }
 
-    /// Whether no switch, held ramp or freeze window stood against economic moves in the last cycle.
+    /// Whether the last cycle allowed economic moves: no pause, held ramp or freeze window applied.
     #[must_use]
     pub fn may_move_for_money(&self) -> bool {
         let (wall, intents) = (self.cycled_at, &self.intents);
@@ -118,13 +116,13 @@ impl Model {
         intents.automation.economic.is_on(wall) && intents.automation.safety.is_on(wall) && !frozen && !held
     }
 
-    /// Whether this edge tries a configuration that the others do not have.
+    /// Whether this edge is running a canary configuration.
     #[must_use]
     pub fn tries(&self, edge: &str) -> bool {
         self.rollout.as_ref().is_some_and(|r| r.stage.is_trial() && r.edge == edge)
     }
 
-    /// Where a standing drain is.
+    /// Returns the progress of an active drain.
     #[must_use]
     pub fn drain_progress(&self, drain: &Drain, connected: &Connected, now: Mono) -> DrainProgress {
         let mut progress = loads::progress(&self.loads, &self.fleet, self.plan.as_deref(), drain, connected, now);
@@ -134,22 +132,21 @@ impl Model {
         progress
     }
 
-    /// For each kind of override the next moment at which one ends by itself: `drain`, `safety_pause`, `economic_pause`,
-    /// `ramp_abort`.
+    /// Returns the next expiry time of each kind of override: `drain`, `safety_pause`, `economic_pause`, `ramp_abort`.
     #[must_use]
     pub fn override_ends(&self, wall: Wall) -> BTreeMap<&'static str, Option<Wall>> {
         crate::state::intents::next_ends(&self.intents, wall)
     }
 
-    /// What was found besides verdicts.
+    /// Returns findings other than verdicts.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         tidegate_planner::why::findings(&self.state, &self.fleet)
     }
 
-    /// What splits wait for, in sentences, each once. A split that is refused at its group by law (no place is permitted,
-    /// or the group's own country is not) waits for nothing: nothing will ever change that. Moves that money
-    /// refuses come last: a large fleet always has some.
+    /// Describes what splits are waiting for, without duplicates. Splits forbidden by residency rules (no region is
+    /// permitted, or the group's own country is not) are omitted, because waiting cannot change that. Moves rejected on
+    /// cost come last, because a large fleet always has some.
     #[must_use]
     pub fn waits(&self) -> Vec<String> {
         let mut all = self.waits_but_for_money();
@@ -183,10 +180,10 @@ impl Model {
         all
     }
 
-    /// Whether a vantage votes, by the rule of the electorate; the reason if not.
+    /// Checks whether a vantage is eligible to vote.
     ///
     /// # Errors
-    /// The reason if not.
+    /// The reason that it is not.
     pub fn vantage_state(&self, vantage: usize, now: Mono) -> Result<(), String> {
         let Some(report) = self.reports.get(vantage).and_then(Option::as_ref) else {
             return Err("never reported".to_owned());
@@ -199,9 +196,9 @@ impl Model {
             Some(VoteKind::Stale) => format!("its newest report is {} old", now.since(report.arrived)),
             Some(VoteKind::CutOff) => format!("reaches only {} references", report.own.references_reached),
             Some(VoteKind::SelfDoubt) => {
-                "it doubts what it sees: its loop ran late, or it was cut off just before".to_owned()
+                "its local health is poor: its loop ran late, or it was cut off just before".to_owned()
             }
-            Some(VoteKind::OtherRevision) => "speaks of another fleet revision".to_owned(),
+            Some(VoteKind::OtherRevision) => "reports on another fleet revision".to_owned(),
             Some(VoteKind::Up | VoteKind::Slow | VoteKind::UserPath | VoteKind::Down | VoteKind::Unseen) => {
                 "its vote does not count".to_owned()
             }

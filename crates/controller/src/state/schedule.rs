@@ -3,7 +3,7 @@
 use crate::protocol::input::Now;
 use tidegate_domain::{Millis, Mono, Wall};
 
-/// A cycle runs at least so often, for staleness and alarms.
+/// Maximum time between cycles, so that staleness and alarms are noticed.
 const BEAT: Millis = Millis(1_000);
 
 /// When the last cycle ran and when the next is due.
@@ -27,7 +27,7 @@ impl Schedule {
         self.dirty || self.beat() <= now.mono
     }
 
-    /// Sees to it that the next step runs a cycle.
+    /// Makes the next step run a cycle.
     pub(crate) fn mark(&mut self) {
         self.dirty = true;
     }

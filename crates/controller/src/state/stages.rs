@@ -1,37 +1,35 @@
-//! The stages of a configuration that one edge tries first, as one table.
-//!
-//! Owns what may follow what, and the sentence for it. Refuses to know why a word was said: that is `rollout`'s.
+//! The canary rollout's state transition table, with a message for each transition. `rollout` produces the events.
 
 use tidegate_domain::RolloutStage::{self, Back, Taken, Trying, Watched};
 
-/// What is said of a trial.
+/// An event in a canary rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Word {
-    /// The edge holds all of it.
+    /// The edge acknowledged the whole configuration.
     Took,
-    /// It cannot be made into what edges read.
+    /// The configuration cannot be translated to xDS.
     Untold,
-    /// The edge refused a part of it.
+    /// The edge rejected part of it.
     Refused,
     /// The edge has not answered in time.
     Silent,
     /// The edge is no longer connected.
     Left,
-    /// More of its requests fail, or far fewer come through.
+    /// More of the edge's requests fail, or far fewer succeed.
     Worse,
-    /// They fared as before for one settle time.
+    /// The edge's requests were no worse than before for one settle time.
     Well,
     /// Another plan had to be published.
     Overtaken,
-    /// A person does not want it any more.
+    /// An operator withdrew it.
     Withdrawn,
-    /// On its way to all it did not pass, or was not recorded.
+    /// Its promotion to all edges was rejected or could not be recorded.
     Declined,
-    /// Whoever led it drives no longer.
+    /// The server that started it is no longer the leader.
     Orphaned,
 }
 impl Word {
-    /// Every one.
+    /// All events.
     pub const ALL: [Self; 11] = [
         Self::Took,
         Self::Untold,
@@ -47,16 +45,14 @@ impl Word {
     ];
 }
 
-/// One row of the table.
+/// One transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
-    /// Before.
     pub from: RolloutStage,
-    /// What was said.
+    /// The triggering event.
     pub word: Word,
-    /// After.
     pub to: RolloutStage,
-    /// For people.
+    /// Human-readable description.
     pub sentence: &'static str,
 }
 
@@ -66,32 +62,32 @@ const fn step(from: RolloutStage, word: Word, to: RolloutStage, sentence: &'stat
 
 const REFUSED: &str = "the edge refused it";
 const LEFT: &str = "the edge went away";
-const OVERTAKEN: &str = "what all edges are told had to change meanwhile";
+const OVERTAKEN: &str = "another plan had to be published to all edges meanwhile";
 const WITHDRAWN: &str = "it was taken back on request";
-const ORPHANED: &str = "the server that led it ended, or another one drives now";
+const ORPHANED: &str = "the server that started it stopped, or is no longer the leader";
 
-/// All that can happen. What does not stand here changes nothing.
+/// All transitions. Any other event is ignored.
 pub const STEPS: [Step; 16] = [
-    step(Trying, Word::Took, Watched, "the edge has taken it, and its requests are watched"),
-    step(Trying, Word::Untold, Back, "it cannot be made into what edges read"),
+    step(Trying, Word::Took, Watched, "the canary is running on the edge"),
+    step(Trying, Word::Untold, Back, "it cannot be translated for the edge"),
     step(Trying, Word::Refused, Back, REFUSED),
     step(Trying, Word::Silent, Back, "the edge did not take it in time"),
     step(Trying, Word::Left, Back, LEFT),
     step(Trying, Word::Overtaken, Back, OVERTAKEN),
     step(Trying, Word::Withdrawn, Back, WITHDRAWN),
     step(Trying, Word::Orphaned, Back, ORPHANED),
-    // An edge may find out later that it cannot do what it has taken.
+    // An edge may reject a configuration after acknowledging it.
     step(Watched, Word::Refused, Back, REFUSED),
     step(Watched, Word::Left, Back, LEFT),
-    step(Watched, Word::Worse, Back, "the edge's requests fare worse"),
+    step(Watched, Word::Worse, Back, "the edge's requests got worse"),
     step(Watched, Word::Overtaken, Back, OVERTAKEN),
     step(Watched, Word::Withdrawn, Back, WITHDRAWN),
     step(Watched, Word::Orphaned, Back, ORPHANED),
     step(Watched, Word::Declined, Back, "it was refused on its way to all edges"),
-    step(Watched, Word::Well, Taken, "the edge's requests fared as before, and all edges take it"),
+    step(Watched, Word::Well, Taken, "the canary was healthy, and all edges take it"),
 ];
 
-/// What follows on `word`; none: nothing.
+/// Returns the transition for `word`, if there is one.
 #[must_use]
 pub fn next(from: RolloutStage, word: Word) -> Option<Step> {
     STEPS.into_iter().find(|s| (s.from, s.word) == (from, word))
@@ -101,7 +97,7 @@ pub fn next(from: RolloutStage, word: Word) -> Option<Step> {
 mod tests {
     use super::*;
 
-    /// The table as people read it. Change it on purpose alone.
+    /// Compares the table with its readable snapshot. Update the snapshot only deliberately.
     #[test]
     fn the_table_is_this() {
         let drawn: String = STEPS
@@ -118,15 +114,15 @@ mod tests {
         for from in RolloutStage::ALL {
             for word in Word::ALL {
                 let rows: Vec<&Step> = STEPS.iter().filter(|s| (s.from, s.word) == (from, word)).collect();
-                assert!(rows.len() <= 1, "{from:?} {word:?} has two answers");
+                assert!(rows.len() <= 1, "{from:?} {word:?} has two transitions");
                 assert_eq!(next(from, word).as_ref(), rows.first().copied());
-                assert!(rows.iter().all(|s| s.to > from), "{from:?} {word:?} leads nowhere new");
-                assert!(from.is_trial() || rows.is_empty(), "{from:?} is an end");
+                assert!(rows.iter().all(|s| s.to > from), "{from:?} {word:?} does not advance");
+                assert!(from.is_trial() || rows.is_empty(), "{from:?} is terminal");
             }
             let ways_back = STEPS.iter().filter(|s| s.from == from && s.to == Back).count();
-            assert_eq!(from.is_trial(), ways_back > 0, "{from:?} must have a way back");
+            assert_eq!(from.is_trial(), ways_back > 0, "{from:?} must have a rollback");
         }
-        // Nothing but good health gives it to all.
+        // Only a healthy canary is promoted.
         let taken: Vec<_> = STEPS.iter().filter(|s| s.to == Taken).map(|s| (s.from, s.word)).collect();
         assert_eq!(taken, [(Watched, Word::Well)]);
     }

@@ -1,7 +1,7 @@
-//! What if: what would follow if places were lost or prices changed now, made from the picture that readers have.
+//! Predicts the plan that would follow from losing locations or from price changes.
 //!
-//! Owns the names of what is lost. Refuses to ask the loop: the question is answered while the store is away too, and costs
-//! no safety move any time.
+//! Works on the read snapshot, not in the control loop, so it answers while the store is unavailable and never delays a
+//! safety move.
 
 use crate::observe::economy::Economy;
 use crate::protocol::effect::{Denial, DenialKind};
@@ -15,80 +15,80 @@ use tidegate_domain::{
 };
 use tidegate_planner::weigh::{self, Scene};
 
-/// The answer.
+/// The predicted effect of a loss.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WhatIf {
-    /// What stands.
+    /// The current plan.
     pub before: Arc<Plan>,
-    /// What would follow; none: the checker found a fault in it, and the weights would stay.
+    /// The resulting plan. `None` if the checker would reject it, in which case the weights would stay.
     pub after: Option<Plan>,
-    /// What would then not be served, or run over a limit, in sentences. Empty: the loss is covered.
+    /// Descriptions of what would go unserved or exceed a limit. Empty if the loss is covered.
     pub gaps: Vec<String>,
     /// The pods that would have to start first.
     pub starts: Vec<PodStart>,
 }
 
-/// How far ahead other prices are followed, in time of prices, and in how many steps at most.
+/// Forecast horizon in price time, and the maximum number of steps.
 const AHEAD: (Millis, u64) = (Millis(24 * Millis::HOUR.0), 288);
-/// Splits × regions × steps of one question at most: a large fleet takes longer steps.
+/// Limit on splits × regions × steps per query. Large fleets take longer steps.
 const WORK_MAX: usize = 10_000_000;
 
-/// Machines of a place at another price, spot and on demand alike.
+/// A price change for a location's instances, both spot and on demand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repriced {
     /// `azure` or `azure/westeurope`.
     pub place: String,
-    /// Of the price now: 300 is three times as much.
+    /// Percentage of the current price: 300 means three times as much.
     pub per_cent: u32,
 }
 
-/// A move for money that would begin.
+/// An economic move that would start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Later {
-    /// In time of prices.
+    /// Delay in price time.
     pub after: Millis,
-    /// Where, and on what evidence.
+    /// The cost decision behind it.
     pub ruling: Ruling,
 }
 
-/// What would come of it within a day, if nothing else changed.
+/// A one-day forecast, assuming that nothing else changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Foreseen {
-    /// What follows at once.
+    /// The immediate effect.
     pub at_once: WhatIf,
-    /// In order.
+    /// Economic moves, in order.
     pub moves: Vec<Later>,
-    /// What stands at the end.
+    /// The plan at the end.
     pub end: Plan,
-    /// Then, with the last word on every split.
+    /// Cost breakdowns at the end, with the last decision for each split.
     pub sheets: Vec<Sheet>,
-    /// An hour of all weighed classes: now, after what follows at once, and at the end.
+    /// Hourly cost of all cost-evaluated classes: now, after the immediate effect, and at the end.
     pub hourly: [PicoDollars; 3],
 }
 
 impl Model {
-    /// The plan that would follow if these providers and regions were lost at `now`, all at once and beyond doubt. Drains,
-    /// verdicts, measured demand and switches are as they stand.
+    /// Returns the plan that would follow if these providers and regions were all confirmed lost at `now`. Drains,
+    /// verdicts, measured demand and automation switches stay as they are.
     ///
     /// # Errors
-    /// When nothing is named, a name is no place of the fleet, or no plan stands yet.
+    /// When no location is given, a location is not in the fleet, or there is no plan yet.
     pub fn what_if(&self, lose: &[String], now: Now) -> Result<WhatIf, Denial> {
         let lost = self.lost(lose)?;
         if lost.is_empty() {
             let lift = "name a provider or a region, such as `aws` or `aws/us-east-1`";
-            return Err(Denial::new(DenialKind::BadRequest, "it is not said what is lost", lift));
+            return Err(Denial::new(DenialKind::BadRequest, "no lost provider or region is given", lift));
         }
         self.at_once(&self.input(now), &lost)
     }
 
-    /// The same with other prices, either of which may be empty, and what money would do in the day that follows: by the rule
-    /// that ships, from the books as they stand. Takes up to some seconds for a large fleet.
+    /// Like `what_if`, with price changes (either list may be empty), and with the next day's economic moves under the
+    /// production rule and the current cost state. Takes up to a few seconds for a large fleet.
     ///
     /// # Errors
-    /// When a name is no place of the fleet or has no pool, nothing is weighed, or no plan stands yet.
+    /// When a location is not in the fleet or has no pool, the fleet has no economics, or there is no plan yet.
     pub fn foresee(&self, lose: &[String], prices: &[Repriced], now: Now) -> Result<Foreseen, Denial> {
         let Some(economics) = &self.fleet.economics else {
-            let lift = "declare pools and workloads: docs/economics.md";
+            let lift = "declare pools and workloads: docs/concepts/cost.md";
             return Err(Denial::new(DenialKind::BadRequest, "this fleet has no prices to change", lift));
         };
         let (lost, mut input) = (self.lost(lose)?, self.input(now));
@@ -129,7 +129,7 @@ impl Model {
         })
     }
 
-    /// The full cost of one service, or of all, region by region.
+    /// Returns the cost breakdown by region, for one service or all.
     #[must_use]
     pub fn sheets(&self, service: Option<ServiceIx>, now: Now) -> Vec<Sheet> {
         weigh::sheets(&scene(&self.input(now), &self.economy.quotes), &self.economy.books, service)
@@ -148,7 +148,7 @@ impl Model {
         Ok(WhatIf { before, after: found.plan, gaps: found.gaps, starts: found.starts })
     }
 
-    /// The quotes under these prices. What is fresh now stays so.
+    /// Returns the quotes with these price changes applied. Figures that are fresh now never go stale.
     fn repriced(&self, economics: &Economics, prices: &[Repriced], now: Wall) -> Result<Vec<Quote>, Denial> {
         let mut quotes = self.economy.quotes.clone();
         quotes.resize(self.fleet.regions.len(), Quote::default());
@@ -164,8 +164,8 @@ impl Model {
                 [Scope::Region(p.region), Scope::Provider(self.fleet.provider_of(p.region))].contains(&scope)
             };
             if !economics.pools.iter().any(|p| within(&p)) {
-                let why = format!("{place} has no pool of machines, and so no price to change");
-                return Err(Denial::new(DenialKind::BadRequest, why, "declare one: docs/economics.md"));
+                let why = format!("{place} has no pool of instances, and so no price to change");
+                return Err(Denial::new(DenialKind::BadRequest, why, "declare one: docs/concepts/cost.md"));
             }
             for pool in economics.pools.iter().filter(within) {
                 let quote = &mut quotes[pool.region.at()];

@@ -1,16 +1,15 @@
-//! Reads the journal back in slices: what was, for the audit, for followers that come again, for replays.
+//! Reads the journal in pages, for audits, reconnecting subscribers and replays.
 //!
-//! Owns where a slice begins and ends, and the check that slices follow each other. Refuses to hold a journal whole: a
-//! long one costs a reader no more memory than a short one.
+//! Verifies that consecutive pages chain together. Memory use does not depend on the journal's length.
 
 use crate::storage::keys;
 use std::ops::RangeInclusive;
 use tidegate_store::record::{Decision, Entry, EntryBody, Link, RecordError, Row, decode_entry, verify_chain_from};
 use tidegate_store::{Store, StoreError};
 
-/// Entries of one slice at most.
+/// Maximum entries per page.
 pub const SLICE_MAX: usize = 1_000;
-/// Keys are read in blocks that share all digits but the last of these.
+/// Keys are read in blocks that differ only in this many low bits.
 const BLOCK_BITS: u32 = 8;
 
 /// Why the journal cannot be read.
@@ -19,35 +18,35 @@ pub enum ReadError {
     /// The store did not answer.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// An entry is no entry.
+    /// An entry cannot be decoded.
     #[error("entry {sequence} of the journal is damaged: {why}")]
     Entry {
-        /// Which.
+        /// The entry's sequence number.
         sequence: u64,
-        /// What the decoder says.
+        /// The decoder's error.
         why: RecordError,
     },
-    /// A restore was broken off.
+    /// A restore was interrupted.
     #[error("the store is half restored: run `xds-server --restore` on it again")]
     HalfRestored,
-    /// The store was put back from an older copy of itself, under servers that know more.
+    /// The store was rolled back to an older copy while servers held newer state.
     #[error(
         "{what}: it was put back from an older copy. Take what it holds by `tidegate store backup FILE`, restore that into another prefix \
          by `xds-server --restore`, and start all servers there"
     )]
     Older {
-        /// What it has forgotten.
+        /// Description of the lost state.
         what: String,
     },
-    /// A small value of the store has another form.
+    /// A metadata value in the store is malformed.
     #[error("{what} is damaged in the store; restore a copy of the store")]
     Damaged {
-        /// Which.
+        /// Description of the value.
         what: String,
     },
 }
 
-/// The rows behind `prefix` whose number is in `among`, in order, `limit` at most. Holes cost next to nothing.
+/// Returns up to `limit` rows under `prefix` whose number is in `among`, in order. Gaps are cheap to skip.
 fn numbered(
     store: &dyn Store,
     prefix: &str,
@@ -75,16 +74,16 @@ pub(crate) fn entry(sequence: u64, row: &Row) -> Result<Entry, ReadError> {
     decode_entry(&row.value).map_err(|why| ReadError::Entry { sequence, why })
 }
 
-/// Entries under the number of their key, which is theirs unless somebody has changed the journal.
+/// Returns entries with the number in their key, which equals their sequence unless the journal was tampered with.
 fn slice(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<(u64, Entry)>, ReadError> {
     let rows = numbered(store, keys::JOURNAL, after.saturating_add(1)..=last, limit.min(SLICE_MAX))?;
     rows.iter().map(|(number, row)| Ok((*number, entry(*number, row)?))).collect()
 }
 
-/// The end of the journal.
+/// Returns the end of the journal.
 ///
 /// # Errors
-/// When the store does not answer or holds no end that can be read.
+/// When the store does not answer or the end cannot be decoded.
 pub fn end(store: &dyn Store) -> Result<Link, ReadError> {
     end_at(store).map(|(end, _)| end)
 }
@@ -94,7 +93,7 @@ pub(crate) fn end_at(store: &dyn Store) -> Result<(Link, u64), ReadError> {
     end_of(store.get(keys::END)?.as_ref())
 }
 
-/// The same from its row.
+/// Decodes the journal end and its revision from a row.
 pub(crate) fn end_of(row: Option<&Row>) -> Result<(Link, u64), ReadError> {
     let Some(row) = row else { return Ok((Link::default(), 0)) };
     let end = keys::decode_end(&row.value);
@@ -116,19 +115,18 @@ pub fn entries(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result
     slice(store, after, last, limit)?.into_iter().map(whole).collect()
 }
 
-/// A slice of the journal, checked.
+/// A verified page of the journal.
 #[derive(Debug)]
 pub struct Checked {
-    /// Its entries.
     pub entries: Vec<Entry>,
-    /// Where the chain breaks, in words.
+    /// Description of the break in the hash chain, if any.
     pub fault: Option<String>,
-    /// Where the next slice begins; none: this one reached the end.
+    /// Start of the next page. `None` at the end of the journal.
     pub next: Option<u64>,
 }
 
-/// A slice of the journal after `after`, its hashes checked from the entry `after` on; the last slice is held against
-/// the end that the store remembers. Slices that follow each other check the whole chain.
+/// Returns the page after `after`, verifying its hashes from that entry on. The last page is also compared with the
+/// stored journal end, so reading all pages verifies the whole chain.
 ///
 /// # Errors
 /// When the store does not answer, or an entry is damaged.
@@ -183,7 +181,7 @@ fn decision_of(store: &dyn Store, id: u64, index: &Row) -> Result<Option<Decisio
 /// When the store does not answer, or what it holds is damaged.
 pub fn decisions(store: &dyn Store, after: Option<u64>, last: u64, limit: usize) -> Result<Vec<Decision>, ReadError> {
     let limit = limit.clamp(1, SLICE_MAX);
-    // Ids rise one by one, so that the newest are found by counting back.
+    // Ids are consecutive, so the newest are found by counting back.
     let after = after.unwrap_or(last.saturating_sub(limit as u64));
     let mut found = Vec::new();
     for (id, index) in numbered(store, keys::DECISION, after.saturating_add(1)..=last, limit)? {

@@ -1,7 +1,7 @@
-//! The journal's open end: events that wait for the next transaction, and the entries of the one under way.
+//! The journal's write queue: events waiting for the next transaction, and the entries in flight.
 //!
-//! Owns sequence numbers and the size of what is written. Refuses to lose an event because a write failed: only a full
-//! line drops, and counts it.
+//! Assigns sequence numbers and bounds entry sizes. A failed write loses no events. Events are dropped, and counted,
+//! only when the queue is full.
 
 use crate::protocol::effect::Told;
 use crate::protocol::input::Now;
@@ -10,29 +10,30 @@ use std::collections::VecDeque;
 use tidegate_domain::{Mono, Subject, Wall};
 use tidegate_store::record::{Decision, Entry, EntryBody, Event, EventKind, Link, encode_entry};
 
-/// Events beyond this are dropped, counted: a store that is away must not fill the memory.
+/// Queue limit, so that an unavailable store cannot exhaust memory. Further events are dropped and counted.
 pub(crate) const WAITING_MAX: usize = 4_096;
-/// A transaction holds at most 100 operations; some are kept for heads and rows, and for the events of one request.
+/// Events per write. A transaction holds at most 100 operations, and some are reserved for head keys, rows and one
+/// request's events.
 const PER_WRITE: usize = 72;
-/// A free text in the journal is at most so long, in bytes: an entry has to fit behind one key.
+/// Maximum bytes of free text in an entry, which must fit in one store value.
 const TEXT_MAX: usize = 1_024;
-/// Losses without a plan that a reload's entry names; `status` lists all.
+/// Maximum coverage gaps listed in a reload's entry. `status` lists all of them.
 const GAPS_MAX: usize = 16;
 
-/// The event of `kind` that `subject` caused.
+/// Builds an event of `kind` caused by `subject`.
 pub(crate) fn event(subject: &str, reason: &str, kind: EventKind) -> Event {
     Event { subject: Subject(subject.to_owned()), reason: reason.to_owned(), kind, decision: None }
 }
 
-/// Events that wait for the journal.
+/// Events queued for the journal.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    /// The end that the store holds.
+    /// The persisted journal end.
     pub(crate) end: Link,
     waiting: VecDeque<(Now, Event)>,
-    /// Sequence of the last entry under way, and how many of `waiting` go with it.
+    /// Sequence of the last entry in flight, and how many of `waiting` are in that write.
     under_way: Option<(u64, usize)>,
-    /// Another server writes it: what happens here is told to followers and stands nowhere.
+    /// Set when another server writes the journal. Local events then go to subscribers but are not persisted.
     pub(crate) elsewhere: bool,
     /// Events that were never written.
     pub(crate) dropped: u64,
@@ -44,7 +45,7 @@ pub(crate) struct Draft {
     pub(crate) puts: Vec<(String, Vec<u8>)>,
     pub(crate) end: Link,
     pub(crate) taken: usize,
-    /// Of the events that belong to this write alone: told once they are kept.
+    /// Notifications for this write's own events, sent once it is durable.
     pub(crate) told: Vec<Told>,
 }
 
@@ -55,7 +56,7 @@ impl Draft {
         self.puts.push((keys::journal(entry.sequence), encode_entry(&entry)));
     }
 
-    /// Ends the entries with the decision that they led to.
+    /// Appends the decision that the entries led to.
     pub(crate) fn decide(&mut self, decision: &Decision) {
         self.chain(decision.at, EntryBody::Decision(decision.clone()));
         self.puts.push((keys::decision(decision.id), self.end.sequence.to_be_bytes().to_vec()));
@@ -67,8 +68,8 @@ impl Journal {
         self.waiting.is_empty()
     }
 
-    /// Puts an event in line; returns what followers are told. Its sequence is where the event will stand if the write
-    /// under way is kept; 0 if the line is full and it will stand nowhere.
+    /// Queues an event and returns its notification. The sequence assumes that the write in flight succeeds, and is 0
+    /// if the event will not be journalled.
     pub(crate) fn note(&mut self, now: Now, event: Event) -> Told {
         let event = bounded(event);
         if self.elsewhere {
@@ -85,7 +86,7 @@ impl Journal {
         told
     }
 
-    /// The next entries, chained: what waits, then `own`.
+    /// Chains the next entries: queued events, then `own`.
     pub(crate) fn draft(&self, now: Now, own: Vec<Event>) -> Draft {
         let taken = self.waiting.len().min(PER_WRITE);
         let mut draft = Draft { puts: Vec::new(), end: self.end, taken, told: Vec::new() };
@@ -100,19 +101,19 @@ impl Journal {
         draft
     }
 
-    /// The draft is on its way to the store.
+    /// Marks the draft as in flight.
     pub(crate) fn sent(&mut self, draft: &Draft) {
         self.under_way = Some((draft.end.sequence, draft.taken));
     }
 
-    /// The draft was kept, up to `end`.
+    /// Marks the draft as durable up to `end`.
     pub(crate) fn kept(&mut self, end: Link) {
         let taken = self.under_way.take().map_or(0, |(_, taken)| taken);
         self.waiting.drain(..taken.min(self.waiting.len()));
         self.end = end;
     }
 
-    /// Another server writes the journal from now on: what waits will stand nowhere.
+    /// Drops queued events, because another server now writes the journal.
     pub(crate) fn abandon(&mut self) {
         self.dropped += self.waiting.len() as u64;
         self.waiting.clear();
@@ -120,13 +121,13 @@ impl Journal {
         self.elsewhere = true;
     }
 
-    /// The draft was not kept: its events wait on.
+    /// Marks the write as failed. Its events stay queued.
     pub(crate) fn not_kept(&mut self) {
         self.under_way = None;
     }
 }
 
-/// Cut to `max` bytes, at a character.
+/// Truncates to `max` bytes at a character boundary.
 pub(crate) fn clip(text: &str, max: usize) -> String {
     let mut end = text.len().min(max);
     while !text.is_char_boundary(end) {
@@ -135,7 +136,7 @@ pub(crate) fn clip(text: &str, max: usize) -> String {
     text[..end].to_owned()
 }
 
-/// The event with every free text cut to [`TEXT_MAX`].
+/// Truncates every free text in the event to [`TEXT_MAX`].
 fn bounded(Event { subject, reason, kind, decision }: Event) -> Event {
     let cut = |text: String| if text.len() > TEXT_MAX { clip(&text, TEXT_MAX) } else { text };
     let kind = match kind {
@@ -191,7 +192,7 @@ fn told(sequence: u64, now: Now, event: &Event) -> Told {
     Told { sequence, at: now.wall, mono: now.mono, decision, kind, about, by, text: event.sentence() }
 }
 
-/// What followers are told of a decision.
+/// Builds the notification for a decision.
 pub(crate) fn told_decision(sequence: u64, mono: Mono, decision: &Decision) -> Told {
     Told {
         sequence,
@@ -205,7 +206,7 @@ pub(crate) fn told_decision(sequence: u64, mono: Mono, decision: &Decision) -> T
     }
 }
 
-/// What followers were told of an entry; their clock is not kept.
+/// Rebuilds the notification for a journal entry. Monotonic time is not persisted.
 #[must_use]
 pub fn told_again(entry: &Entry) -> Told {
     let then = Now { mono: Mono(0), wall: entry.at };
@@ -215,7 +216,7 @@ pub fn told_again(entry: &Entry) -> Told {
     }
 }
 
-/// Kind, subject matter and person of an event, for followers.
+/// Returns an event's kind, subject and actor for its notification.
 fn words(kind: &EventKind, subject: &str) -> (&'static str, String, Option<String>) {
     let by = Some(subject.to_owned());
     match kind {

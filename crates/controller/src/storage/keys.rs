@@ -1,4 +1,4 @@
-//! Names of keys in the store, and the two small values that are no record of their own.
+//! Store keys, and the encodings of the journal end and the configuration documents.
 
 use tidegate_store::record::Link;
 
@@ -6,32 +6,32 @@ use tidegate_store::record::Link;
 pub const END: &str = "tidegate/v1/end";
 /// Root blob of the committed plan, 32 bytes.
 pub const PLAN: &str = "tidegate/v1/plan";
-/// Standing intents, by names.
+/// Active intents, by name.
 pub const INTENTS: &str = "tidegate/v1/intents";
 /// Term of the newest server, eight bytes big-endian.
 pub const TERM: &str = "tidegate/v1/term";
-/// Which of several servers drives, and its beat.
+/// The leader and its heartbeat.
 pub const DRIVER: &str = "tidegate/v1/driver";
-/// Prefix of the roster: a row of each server that shares the store, by its name.
+/// Prefix of the member list: one row per server that shares the store, keyed by name.
 pub const SERVERS: &str = "tidegate/v1/server/";
 /// Root blob of the configuration's documents, 32 bytes.
 pub const DOCUMENTS: &str = "tidegate/v1/documents";
-/// The newest configuration that was sent: its row once more.
+/// A copy of the most recent rollout's row.
 pub const ROLLOUT: &str = "tidegate/v1/rollout";
-/// Prefix of the configurations that were sent, a row for each.
+/// Prefix of submitted configurations, one row each.
 pub const CONFIG: &str = "tidegate/v1/config/";
-/// Addresses of host names among the endpoints, as they were found last: documents of name and address lines, and more of them
-/// behind `/01` and so on where they are many. Written beside the journal, not in it: what stands here decides nothing.
+/// Last resolved addresses of endpoint host names, as documents of name and address lines. Large sets continue under
+/// `/01` and so on. Written outside the journal, because no decision depends on it.
 pub const RESOLVED: &str = "tidegate/v1/resolved";
 /// Followed by `CLUSTER/NAMESPACE/DEPLOYMENT`: the last known state of a pool, for a server that starts while its agent is away.
 pub const POOLS: &str = "tidegate/v1/pool/";
-/// The layout of all this, four bytes big-endian; absent: nobody had numbered it yet.
+/// The store's layout version, four bytes big-endian. Absent in stores that predate versioning.
 pub const LAYOUT: &str = "tidegate/v1/layout";
-/// The layout that this build keeps. It reads the one before too.
+/// The layout that this build writes. It also reads the previous one.
 pub const LAYOUT_NOW: u32 = 1;
-/// There while a backup is being restored: no server starts on half a store.
+/// Present while a backup is being restored, so that no server starts on a partial store.
 pub const RESTORING: &str = "tidegate/v1/restoring";
-/// Prefix of the servers' starts: the number of the last one, eight bytes big-endian.
+/// Prefix of each server's start counter, eight bytes big-endian.
 pub const START: &str = "tidegate/v1/start/";
 /// Prefix of journal entries.
 pub const JOURNAL: &str = "tidegate/v1/journal/";
@@ -49,7 +49,7 @@ pub fn decision(id: u64) -> String {
     format!("{DECISION}{id:016x}")
 }
 
-/// Key of the configuration that was sent under this number.
+/// Key of the submitted configuration with this id.
 #[must_use]
 pub fn config(id: u64) -> String {
     format!("{CONFIG}{id:016x}")
@@ -122,7 +122,7 @@ mod tests {
             assert!(whole || decode_documents(&bytes[..cut]).is_none(), "cut at {cut}");
         }
     }
-    /// The version before reads these while both run.
+    /// The previous version reads these during a rolling upgrade.
     #[test]
     fn bytes_and_keys_stay() {
         let end = [&[1, 0, 0, 0, 0, 0, 0, 1, 2][..], &[9; 32]].concat();

@@ -9,7 +9,7 @@ use tidegate_store::record::{Event, EventKind};
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     pub(crate) journal: Journal,
-    /// What the next call returns.
+    /// Effects that the next call returns.
     out: Vec<Effect>,
     /// The last number given to a write or a heartbeat.
     numbers: u64,
@@ -34,13 +34,13 @@ impl Outbox {
         self.numbers
     }
 
-    /// Puts an event in line for the journal and tells followers.
+    /// Queues an event for the journal and notifies subscribers.
     pub(crate) fn note(&mut self, now: Now, subject: &str, reason: &str, kind: EventKind) {
         let told = self.journal.note(now, event(subject, reason, kind));
         self.out.push(Effect::Tell(told));
     }
 
-    /// The same of something that belongs to a decision.
+    /// Like `note`, for an event that belongs to a decision.
     pub(crate) fn note_of(&mut self, now: Now, subject: &str, decision: Option<u64>, kind: EventKind) {
         let told = self.journal.note(now, Event { decision, ..event(subject, "", kind) });
         self.out.push(Effect::Tell(told));

@@ -1,6 +1,6 @@
-//! What the store holds, written and read: one transaction for each write of the loop, and everything that it starts from.
+//! Blocking store access for the controller: one transaction per write, and the reads needed to start.
 //!
-//! Owns the keys' use and their order; all calls block. Refuses to open a store, and to guess what a damaged one held.
+//! The caller opens the store. Damaged data is reported as an error, never guessed at.
 
 use crate::protocol::effect::{Claim, Identity};
 use crate::protocol::input::{Candidate, Head, Input, Led, Loaded, Stored};
@@ -17,7 +17,7 @@ use tidegate_store::record::{
 };
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn, Urgency};
 
-/// Writes one transaction, if the end of the journal is still the one of `end_revision` and, where one is named, `term` stands.
+/// Writes one transaction if the journal end is still at `end_revision` and `term`, when given, is still current.
 #[must_use]
 pub fn write(
     store: &dyn Store,
@@ -33,7 +33,8 @@ pub fn write(
     }
     let mut txn = Txn::of(puts.into_iter().map(|(key, value)| Op::put(key, value)).collect())
         .when(keys::END, stands(end_revision));
-    // The end alone does not tell: who takes over writes the same end anew, and a write without an answer looks for it.
+    // Checking the end is not enough: a new leader rewrites the same end, which a write with an unknown outcome would
+    // take for its own.
     if let Some(term) = term {
         txn = txn.when(keys::TERM, own(term));
     }
@@ -45,7 +46,7 @@ pub fn write(
     }
 }
 
-/// Who drives, and the revision that wrote it; 0 where nobody does.
+/// Returns the leader row and the revision that wrote it, or 0 if there is no leader.
 ///
 /// # Errors
 /// When the store does not answer, or the row is damaged.
@@ -55,20 +56,20 @@ pub fn driver(store: &dyn Store) -> Result<(u64, Option<Driver>), ReadError> {
 
 fn driver_of(row: Option<&Row>) -> Result<(u64, Option<Driver>), ReadError> {
     let Some(row) = row else { return Ok((0, None)) };
-    let driver = decode_driver(&row.value).map_err(|why| damaged(format!("the driver's row ({why})")))?;
+    let driver = decode_driver(&row.value).map_err(|why| damaged(format!("the leader's row ({why})")))?;
     Ok((row.modified, Some(driver)))
 }
 
-/// The small values that name everything else.
+/// The head keys, which point to everything else.
 const NAMES: [&str; 8] =
     [keys::DRIVER, keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT, keys::END, keys::TERM, keys::RESTORING];
 
-/// What these were, all at one moment: servers may be far from their store, so it is asked once and not key by key.
+/// A consistent snapshot of the head keys, read in one request because the store may be far away.
 #[derive(Debug, Clone)]
 pub struct Stands(BTreeMap<&'static str, Row>);
 
 impl Stands {
-    /// As they are now.
+    /// Reads the current values.
     ///
     /// # Errors
     /// When the store does not answer.
@@ -76,17 +77,17 @@ impl Stands {
         let rows = NAMES.into_iter().zip(store.get_all(&NAMES)?);
         Ok(Self(rows.filter_map(|(key, row)| Some((key, row?))).collect()))
     }
-    /// Who drove, and the revision that wrote it; 0 where nobody did.
+    /// Returns the leader row and the revision that wrote it, or 0 if there was no leader.
     ///
     /// # Errors
     /// When the row is damaged.
     pub fn driver(&self) -> Result<(u64, Option<Driver>), ReadError> {
         driver_of(self.0.get(keys::DRIVER))
     }
-    /// Names the documents of the fleet that stood; none in an empty store.
+    /// Returns the root hash of the stored configuration documents, or `None` for an empty store.
     ///
     /// # Errors
-    /// When the name is damaged.
+    /// When the hash is damaged.
     pub fn documents(&self) -> Result<Option<BlobHash>, ReadError> {
         self.root(keys::DOCUMENTS)
     }
@@ -98,30 +99,30 @@ impl Stands {
     }
 }
 
-/// What a server that shares its store saw of it last.
+/// The head revisions that a server last saw in a shared store.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Heads {
     driver: Option<u64>,
-    /// Revisions that wrote the plan, the wishes, the documents, the newest configuration that was sent.
+    /// Revisions of the plan, the intents, the documents and the latest rollout.
     stands: Option<[u64; 4]>,
 }
 
-/// What is new since the last look.
+/// Changes since the last poll.
 #[derive(Debug)]
 pub struct News {
-    /// The driver's row, where it changed: for `Input::Driver`.
+    /// The leader row if it changed, for `Input::Driver`.
     pub driver: Option<(u64, Option<Driver>)>,
-    /// What stands is no longer what stood: read it, for `Input::Followed`.
+    /// Whether persisted state changed and must be read for `Input::Followed`.
     pub stands: bool,
-    /// What names it.
+    /// The head keys that point to that state.
     pub names: Stands,
 }
 
 impl Heads {
-    /// Looks again. What a look tells as new is not told again: call [`Self::forget`] where it could not be used.
+    /// Polls the store. Each change is reported once, so call [`Self::forget`] if the result could not be used.
     ///
     /// # Errors
-    /// When the store does not answer, or the driver's row is damaged: nothing counts as seen.
+    /// When the store does not answer, or the leader row is damaged. Nothing is marked as seen.
     pub fn look(&mut self, store: &dyn Store) -> Result<News, ReadError> {
         let names = Stands::read(store)?;
         let (revision, driver) = names.driver()?;
@@ -129,8 +130,8 @@ impl Heads {
         let driver = (self.driver.replace(revision) != Some(revision)).then_some((revision, driver));
         Ok(News { driver, stands: self.stands.replace(written) != Some(written), names })
     }
-    /// Looks again, and gives what is new as inputs of the loop. What stands is `read` where this server `follows`, which is asked
-    /// after the look: one that drives knows its own writes. What could not be used is news again the next time.
+    /// Polls the store and returns the changes as controller inputs. State is `read` only if `follows`, checked after
+    /// the poll, is true, because a leader knows its own writes. After an error the changes are reported again.
     ///
     /// # Errors
     /// Those of [`Self::look`] and of `read`.
@@ -154,7 +155,7 @@ impl Heads {
         }
         inputs
     }
-    /// Everything is news again.
+    /// Makes the next poll report everything as changed.
     pub fn forget(&mut self) {
         *self = Self::default();
     }
@@ -181,9 +182,9 @@ fn term_of(row: Option<&Row>) -> Result<u64, ReadError> {
     Ok(u64::from_be_bytes(row.value.as_slice().try_into().map_err(|_| damaged("the term"))?))
 }
 
-/// Takes the next term if what was `seen` still holds, and nothing was written since `loaded` was read. The end of the journal is written
-/// anew, so that whatever the last driver still sends is refused. Gives the term, and what stands under it. None: somebody was quicker,
-/// nothing changed.
+/// Takes the next term if the `seen` claim still holds and nothing was written since `loaded` was read. Rewrites the
+/// journal end, which fences late writes from the previous leader. Returns the term and its state, or `None` if another
+/// server won.
 ///
 /// # Errors
 /// When the store does not answer: the term may have been taken.
@@ -203,8 +204,8 @@ pub fn lead(store: &dyn Store, seen: Claim, me: &Identity, loaded: Loaded) -> Re
     Ok(outcome.succeeded.then_some((term, Loaded { end_revision: outcome.revision, term, ..loaded })))
 }
 
-/// The answer to an [`crate::Effect::Lead`]. What stands is `read` before the term is taken: whoever has it must be able to give its
-/// beat at once.
+/// Executes an [`crate::Effect::Lead`]. State is `read` before the term is taken, so that the new leader can send
+/// heartbeats immediately.
 pub fn take_over<E: From<ReadError> + Display>(
     store: &dyn Store,
     seen: Claim,
@@ -218,7 +219,7 @@ pub fn take_over<E: From<ReadError> + Display>(
     }
 }
 
-/// The driver's sign of life, as long as its term stands.
+/// Writes the leader's heartbeat if its term is still current.
 #[must_use]
 pub fn beat(store: &dyn Store, row: &Driver) -> Stored {
     let txn = Txn::of(vec![Op::put(keys::DRIVER, encode_driver(row))]);
@@ -229,19 +230,19 @@ pub fn beat(store: &dyn Store, row: &Driver) -> Stored {
     }
 }
 
-/// The driver goes, and says so: another one takes over at once.
+/// Deletes the leader row so that another server takes over immediately.
 ///
 /// # Errors
-/// When the store does not answer: then its silence tells.
+/// When the store does not answer. The others then notice the missing heartbeats.
 pub fn resign(store: &dyn Store, term: u64) -> Result<(), StoreError> {
     let txn = Txn::of(vec![Op::delete(keys::DRIVER)]);
     store.txn(txn.when(keys::TERM, own(term))).map(|_| ())
 }
 
-/// Numbers a start of the server `name` by its last one, and keeps that.
+/// Computes and stores the next start number of the server `name`.
 ///
 /// # Errors
-/// When the store does not take it.
+/// When the write fails.
 pub fn number_start(store: &dyn Store, name: &str, next: impl Fn(Option<u64>) -> u64) -> Result<u64, StoreError> {
     let key = format!("{}{name}", keys::START);
     let last = store.get(&key)?.and_then(|row| Some(u64::from_be_bytes(row.value.try_into().ok()?)));
@@ -262,16 +263,16 @@ fn damaged(what: impl Into<String>) -> ReadError {
     ReadError::Damaged { what: what.into() }
 }
 
-/// Those of the blobs that there are.
+/// Returns those of the wanted blobs that exist.
 fn blobs(store: &dyn Store, wanted: &[BlobHash]) -> Result<BTreeMap<BlobHash, Vec<u8>>, StoreError> {
     let found = wanted.iter().copied().zip(store.get_blobs(wanted)?);
     Ok(found.filter_map(|(hash, bytes)| Some((hash, bytes?))).collect())
 }
 
-/// Reads a chunked value: its root, then at once all that this names.
+/// Reads a chunked value: first its root, then all chunks in one request.
 ///
 /// # Errors
-/// When the store does not answer, or a part of it is missing or no longer what its hash says.
+/// When the store does not answer, or a chunk is missing or does not match its hash.
 pub fn body(store: &dyn Store, root: BlobHash) -> Result<Vec<u8>, ReadError> {
     let broken = |why: BlobError| damaged(format!("the blob {root} ({why})"));
     let mut found = blobs(store, &[root])?;
@@ -293,16 +294,16 @@ fn root_of_row(key: &str, row: Option<&Row>) -> Result<Option<BlobHash>, ReadErr
     Ok(Some(BlobHash(bytes)))
 }
 
-/// Names and texts.
+/// Document names and contents.
 type Documents = Vec<(String, Vec<u8>)>;
 
-/// What [`Stands::documents`] says where the store holds these.
+/// Computes the root hash that [`Stands::documents`] would return for these documents.
 #[must_use]
 pub fn root_of(documents: &[(String, Vec<u8>)]) -> Option<BlobHash> {
     chunk(&keys::encode_documents(documents)).ok().map(|c| c.root)
 }
 
-/// The documents of the fleet that stood.
+/// Returns the stored configuration documents.
 ///
 /// # Errors
 /// When the store does not answer, or they are damaged.
@@ -319,16 +320,16 @@ pub fn documents_of(store: &dyn Store, root: BlobHash) -> Result<Documents, Read
     keys::decode_documents(&bytes).ok_or_else(|| damaged("the configuration"))
 }
 
-/// Bytes of host names and their addresses behind one key.
+/// Maximum bytes of host names and addresses per key.
 const RESOLVED_BYTES: usize = 48 * 1024;
-/// Keys among which they are divided. More do not fit into one transaction: that is enough for 10,000 names.
+/// Maximum keys for resolved addresses. More would not fit in one transaction, and this is enough for 10,000 names.
 const RESOLVED_KEYS: usize = 24;
 
 fn resolved_key(part: usize) -> String {
     if part == 0 { keys::RESOLVED.to_owned() } else { format!("{}/{part:02}", keys::RESOLVED) }
 }
 
-/// The addresses of host names that were found last; none where they were never kept, or cannot be read.
+/// Returns the last resolved addresses of host names. Empty if none were stored or they cannot be read.
 #[must_use]
 pub fn resolved(store: &dyn Store) -> BTreeMap<String, Vec<IpAddr>> {
     let rows = store.range(keys::RESOLVED).map(|(_, rows)| rows).unwrap_or_default();
@@ -337,8 +338,8 @@ pub fn resolved(store: &dyn Store) -> BTreeMap<String, Vec<IpAddr>> {
     named.map(|(host, text)| (host, addresses(&text))).collect()
 }
 
-/// Keeps the addresses of host names for the next start, and for servers that follow; not where `term` is over. A failure costs no
-/// more than that.
+/// Stores resolved addresses for the next start and for followers, unless `term` has ended. A failure only loses this
+/// cache.
 ///
 /// # Errors
 /// When the store is full or does not answer.
@@ -375,15 +376,15 @@ pub fn keep_pool(store: &dyn Store, key: &str, value: Option<Vec<u8>>, term: u64
     store.txn(Txn::of(vec![op]).when(keys::TERM, own(term))).map(|_| ())
 }
 
-/// Everything that the controller starts from; `version` is the program's.
+/// Loads the controller's initial state. `version` is the software version.
 ///
 /// # Errors
-/// When the store does not answer, or anything in it is damaged: nothing is guessed.
+/// When the store does not answer, or anything in it is damaged.
 pub fn load(store: &dyn Store, candidate: Candidate, version: &str) -> Result<Loaded, ReadError> {
     load_of(store, &Stands::read(store)?, candidate, version)
 }
 
-/// The same of what stood when this was read.
+/// Like [`load`], from head keys that were already read.
 ///
 /// # Errors
 /// Those of [`load`].
@@ -396,7 +397,7 @@ pub fn load_of(store: &dyn Store, names: &Stands, candidate: Candidate, version:
     let fleet_then = committed.as_ref().map(|c| fleet_of(store, c)).transpose()?;
     let term = term_of(names.0.get(keys::TERM))?;
     let intents = names.0.get(keys::INTENTS).map(|row| decode_named_intents(&row.value)).transpose();
-    let intents = intents.map_err(|why| damaged(format!("the record of what people asked for ({why})")))?;
+    let intents = intents.map_err(|why| damaged(format!("the record of operator intents ({why})")))?;
     let (decision_sequence, decision) = match &committed {
         None => (0, None),
         Some(committed) => decision(store, committed.decision, end.sequence)?,
@@ -430,7 +431,7 @@ pub fn load_of(store: &dyn Store, names: &Stands, candidate: Candidate, version:
     })
 }
 
-/// All configurations that were sent, the oldest first.
+/// Returns all rollouts, oldest first.
 ///
 /// # Errors
 /// When the store does not answer, or a row is damaged.
@@ -441,8 +442,8 @@ pub fn rollouts(store: &dyn Store) -> Result<Vec<Rollout>, ReadError> {
     each.collect()
 }
 
-/// The decision of the committed plan, and where it stands; `end` is that of the journal. It is most often among the last entries: these
-/// are asked for along with the index, and so it takes one question.
+/// Returns the committed plan's decision and its journal sequence. It is usually among the last entries before `end`,
+/// so those are fetched with the index to save a round trip.
 fn decision(store: &dyn Store, id: u64, end: u64) -> Result<(u64, Option<Decision>), ReadError> {
     const LAST: u64 = 8;
     let last: Vec<u64> = (end.saturating_sub(LAST) + 1..=end).collect();
@@ -463,15 +464,15 @@ fn decision(store: &dyn Store, id: u64, end: u64) -> Result<(u64, Option<Decisio
     Ok((sequence, decision))
 }
 
-/// The head as it stands now, for a write that got no clear answer.
+/// Reads the journal end, to resolve a write with an unknown outcome.
 ///
 /// # Errors
-/// When it cannot be read now: then it is not known whether that write was kept.
+/// When the read fails. The outcome then stays unknown.
 pub fn head(store: &dyn Store) -> Result<Head, ReadError> {
     history::end_at(store).map(|(end, revision)| Head::Is { end, revision })
 }
 
-/// The plan that stands; none before the first.
+/// Returns the committed plan, or `None` before the first.
 ///
 /// # Errors
 /// When the store does not answer, or the plan is damaged.

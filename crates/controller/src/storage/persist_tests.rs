@@ -1,11 +1,11 @@
-//! What is said where the store answers a part of the questions.
+//! Tests of partial store failures and of storing resolved addresses.
 
 use super::*;
 use tidegate_domain::Millis;
 use tidegate_store::conformance::Hand;
 use tidegate_store::{Changed, LeaseId, Memory, Reason, Row, Snapshot, StoreHealth, TxnOutcome, Watch};
 
-/// Gives no blob away.
+/// A store whose blob reads time out.
 #[derive(Debug)]
 struct WithoutBlobs(Memory);
 

@@ -1,4 +1,4 @@
-//! The loop against a store that may fail: what is published, kept, refused, told, and what never is.
+//! Tests what the control loop publishes, persists, rejects and announces when the store may fail.
 
 use crate::world::shell::Fault;
 use crate::world::*;
@@ -36,7 +36,7 @@ fn a_restart_publishes_the_committed_plan_at_once() {
     assert_eq!((w.plan(), w.model().term), (stood.clone(), 2));
     w.run(40_000);
     assert_eq!(w.plan(), stood, "a restart moves nothing");
-    // Minimum residency starts again in full: the clock of moves did not survive.
+    // The dwell time restarts in full, because move times are not persisted.
     assert!(w.model().state.moved.iter().all(Option::is_some));
     checks::whole(&w).unwrap();
 }
@@ -84,7 +84,7 @@ fn waits_start_again_in_full_after_a_restart() {
     w.run(15_000);
     w.restart();
     w.run(19_500);
-    assert_eq!(w.carried("aws"), 0, "minimum residency (I10)");
+    assert_eq!(w.carried("aws"), 0, "dwell time (I10)");
     w.until(40_000, "back", |w| w.share("payroll/eu", "edge-de", "aws") == 6000);
     checks::whole(&w).unwrap();
 }
@@ -147,14 +147,14 @@ fn an_outage_is_recorded_as_a_safety_move_on_a_full_disk_and_a_drain_is_refused(
     assert!(w.model().intents.drains.is_empty() && matches!(w.model().store, StoreState::Full { .. }));
     let stood = w.plan();
     w.run(3_000);
-    assert_eq!(w.plan(), stood, "goes on serving");
+    assert_eq!(w.plan(), stood, "keeps serving");
     w.kill("aws");
     w.until(3_000, "aws empty", |w| w.carried("aws") == 0);
-    assert!(matches!(w.model().store, StoreState::Full { .. }), "the reserve does not make a full disk well");
+    assert!(matches!(w.model().store, StoreState::Full { .. }), "writing from the reserve does not clear the full state");
     w.fault(Fault::None);
     w.run(10_000);
     assert_eq!(w.model().store, StoreState::Well);
-    // Nothing that happened on the full disk is missing afterwards, and the refusal is on record, not the drain.
+    // No event from the full-disk period is lost, and the journal has the rejection but not the drain.
     let entries = checks::journal(&w.shelf).unwrap();
     let has =
         |f: &dyn Fn(&EventKind) -> bool| entries.iter().any(|e| matches!(&e.body, EntryBody::Event(e) if f(&e.kind)));
@@ -177,9 +177,9 @@ fn a_store_without_even_a_reserve_is_asked_at_a_measured_pace() {
     w.run(10_000);
     assert!((10..=25).contains(&(w.shelf.writes - writes)), "{} tries in 10 s", w.shelf.writes - writes);
     assert_eq!(w.plan(), stood, "what cannot be recorded is not published");
-    assert!(w.model().verdicts.iter().any(|v| v.health == Health::Down), "the senses go on");
+    assert!(w.model().verdicts.iter().any(|v| v.health == Health::Down), "health evaluation continues");
     w.fault(Fault::None);
-    // Nothing new is heard: the next try comes with the next beat.
+    // Without new input, the retry comes with the next periodic cycle.
     w.until(1_200, "aws empty", |w| w.carried("aws") == 0);
     checks::whole(&w).unwrap();
 }
@@ -194,8 +194,8 @@ fn a_lost_answer_is_settled_by_the_head_before_anything_else_is_written() {
         let writes = w.shelf.writes;
         w.kill("aws");
         w.run(5_000);
-        assert_eq!(w.shelf.writes, writes, "nothing is written in doubt");
-        assert!(w.model().verdicts.iter().any(|v| v.health == Health::Down), "the senses go on");
+        assert_eq!(w.shelf.writes, writes, "nothing is written while the outcome is unknown");
+        assert!(w.model().verdicts.iter().any(|v| v.health == Health::Down), "health evaluation continues");
         assert_eq!(w.ask(drain("gcp")).unwrap_err().kind, DenialKind::Unavailable);
         w.fault(Fault::None);
         w.until(8_000, "aws empty", |w| w.carried("aws") == 0);
@@ -263,7 +263,7 @@ fn a_drain_is_answered_steps_ends_and_is_announced() {
     w.until(40_000, "drained", |w| w.carried("aws") == 0);
     assert!(!w.ask(drain_for("aws", None)).is_err_and(|d| d.kind != DenialKind::Unsafe));
     let longer = w.ask(drain_for("aws", Some(quarter))).unwrap();
-    assert_eq!(longer.id, answer.id, "asked again, the same drain lasts longer");
+    assert_eq!(longer.id, answer.id, "repeating the command extends the same drain");
     assert!(!w.ask(restore("aws/us-east-1")).unwrap_err().why.is_empty(), "a region of a drained provider");
     w.run(30_000);
     assert_eq!(w.told_of("alarm").iter().filter(|t| t.text.contains("drain of aws ends")).count(), 0);
@@ -337,7 +337,7 @@ fn a_reload_is_taken_whole_or_not_at_all() {
         .iter()
         .filter(|t| t.text.contains("nknown") && w.clock - 200 < t.at.0 as u64 % 1_700_000_000_000)
         .count();
-    assert_eq!(unknown, 0, "what is known of a place goes along");
+    assert_eq!(unknown, 0, "known health is carried over");
     // A candidate with a gap, and one whose policy fails.
     let gap = payroll(&[("capacity: 240 rps", "capacity: 30 rps")]);
     assert_eq!(w.reload(&gap).unwrap_err().kind, DenialKind::Gap);
@@ -413,7 +413,7 @@ fn while_only_the_store_s_answer_helps_the_deadline_is_when_it_is_overdue() {
     let mut w = settled();
     w.ask_only(drain("azure"));
     let overdue = w.now().mono + Millis(2_000);
-    assert_eq!(w.controller.next_deadline(), Some(overdue), "a shell that woke up in the past would spin");
+    assert_eq!(w.controller.next_deadline(), Some(overdue), "a deadline in the past would make the I/O task spin");
     w.run(100);
     assert!(w.controller.next_deadline().is_some());
 }
@@ -432,10 +432,10 @@ fn one_decision_id_leads_from_the_verdict_to_the_acknowledgement() {
     w.feed(vec![Input::Progress { generation, acked: 2, outstanding: Vec::new() }]);
     let (nacked, acked) = (w.told_of("nacked")[0].decision, w.told_of("acked").last().unwrap().decision);
     assert_eq!([verdict, decided, nacked, acked], [Some(decision); 4]);
-    // Measured from the cycle, which was before the store had kept it.
+    // Latency is measured from the cycle, which ran before the write.
     let (of, after) = *w.acked.last().unwrap();
     assert!(of == decision && after >= Millis(700 + STEP_MS), "{after}");
-    // The record says the same after all is forgotten.
+    // The same notifications can be rebuilt from the journal.
     w.run(2_000);
     let kept = checks::journal(&w.shelf).unwrap();
     let told: Vec<Told> = kept.iter().map(told_again).filter(|t| t.decision == Some(decision)).collect();
@@ -544,7 +544,7 @@ fn what_is_due_goes_before_questions_and_these_one_at_a_time() {
         assert_eq!(said, 3 - left);
         assert_eq!(controller.next_deadline().is_some_and(|d| d <= now.mono), left > 0, "the next comes at once");
     }
-    // A pause that has ended is due: it is written first, and the question waits for the store.
+    // An expired pause is written first, and the command waits for that write.
     w.controller = controller;
     w.ask(pause(true, Some(Millis(5_000)))).unwrap();
     w.run(200);
@@ -558,7 +558,7 @@ fn what_is_due_goes_before_questions_and_these_one_at_a_time() {
     assert!(!effects.iter().any(|e| matches!(e, Effect::Answer { .. })));
 }
 
-/// Each check is turned red by what it is there for.
+/// Verifies that each check fails on the defect that it exists for.
 mod mutations {
     use super::*;
 
@@ -619,14 +619,14 @@ fn a_disk_that_hangs_does_not_stop_the_senses() {
     w.until(4_000, "the verdict", down);
     w.run(10_000);
     let cycled = w.model().cycled;
-    assert!(w.now().mono.since(cycled).0 <= 1_000, "cycles go on");
-    assert_eq!(w.plan(), stood, "nothing is published that is not kept");
-    // The disk wakes up: the drain was kept after all, and the outage is acted on at once.
+    assert!(w.now().mono.since(cycled).0 <= 1_000, "cycles continue");
+    assert_eq!(w.plan(), stood, "nothing is published before it is persisted");
+    // The disk recovers: the drain was persisted after all, and the outage is handled immediately.
     w.unhang();
     w.until(200, "aws empty", |w| w.carried("aws") == 0);
     assert_eq!((w.model().store, w.model().intents.drains.len()), (StoreState::Well, 1));
     let downs = w.told_of("verdict").iter().filter(|t| t.about == "aws").count();
     w.run(5_000);
-    assert_eq!(w.told_of("verdict").iter().filter(|t| t.about == "aws").count(), downs, "no verdict is told twice");
+    assert_eq!(w.told_of("verdict").iter().filter(|t| t.about == "aws").count(), downs, "no verdict is announced twice");
     checks::whole(&w).unwrap();
 }

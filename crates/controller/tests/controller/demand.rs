@@ -1,10 +1,10 @@
-//! Demand that the edges measure: an overload that nobody declared, noise, and reports that end.
+//! Tests demand measured by the edges: undeclared overload, noise, and reports that stop.
 
 use crate::world::*;
 use tidegate_controller::*;
 use tidegate_domain::*;
 
-/// One edge per group reports, each second, so many per cent of what is declared; for so many seconds.
+/// For `seconds`, one edge per group reports the given percentage of declared demand each second.
 fn report(w: &mut World, seconds: u64, per_cent: impl Fn(u64) -> u64) {
     let fleet = w.fleet();
     for second in 0..seconds {
@@ -52,12 +52,12 @@ fn an_overload_that_nobody_declared_sheds_the_low_class_only_until_the_reports_e
     report(&mut w, 25, |_| 440);
     assert!(shed(&w, "payroll/open", "edge-de") > 0, "{:?}", w.model().reports.len());
     assert_eq!(shed(&w, "payroll/eu", "edge-de"), 0);
-    // What is decided from it replays from its own record.
+    // Decisions based on measured demand replay from their records.
     checks::whole(&w).unwrap();
     let generation = w.published.last().unwrap().generation;
     report(&mut w, 60, |second| 434 + (second * 7) % 13);
     assert_eq!(w.published.last().unwrap().generation, generation, "noise moves no weight");
     w.run(60_000);
-    assert_eq!(shed(&w, "payroll/open", "edge-de"), 0, "stale reports are none: what was declared stands");
+    assert_eq!(shed(&w, "payroll/open", "edge-de"), 0, "after reports go stale, declared demand applies");
     checks::whole(&w).unwrap();
 }

@@ -1,4 +1,4 @@
-//! How long findings took, as the metrics are told: counted from when enough agreed, and by nobody who could not vote.
+//! Tests the detection latency metric: measured from when enough eligible observers agreed.
 
 use crate::world::*;
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use tidegate_domain::*;
 fn settled() -> World {
     let mut w = World::settled(payroll(&[]));
     w.run(20_000);
-    assert!(w.detected.is_empty(), "nothing was called down that lived: {:?}", w.detected);
+    assert!(w.detected.is_empty(), "nothing healthy was reported down: {:?}", w.detected);
     w
 }
 
@@ -30,7 +30,7 @@ fn a_down_is_counted_from_when_two_providers_agree() {
         let after = of(&w, kind, "down", "probers").max();
         assert!(after.is_some_and(|after| after < took), "{kind} {after:?} of {took}");
     }
-    // It comes back, is called well, and its next loss is counted anew.
+    // After it recovers, its next outage is measured separately.
     let (first, regions) = (w.detected.len(), of(&w, "region", "down", "probers").count());
     w.dead.clear();
     w.run(30_000);
@@ -57,7 +57,7 @@ fn who_died_with_an_accusation_says_nothing_of_the_next_outage() {
     }
 }
 
-/// It was wrong all the time, and right in the end.
+/// The vantage is wrong for a long time before the real outage.
 #[test]
 fn one_voice_alone_begins_nothing() {
     let mut w = settled();
@@ -77,7 +77,7 @@ fn what_is_down_and_for_a_while_unknown_is_found_once() {
     w.run(20_000);
     let regions = of(&w, "region", "down", "probers").count();
     assert!(regions > 0);
-    // Hardly anybody speaks, then all do again.
+    // Almost all vantages fall silent, then return.
     w.silent = (2..8).collect();
     w.run(10_000);
     let unknown = |w: &World| w.model().state.regions.iter().any(|r| r.0 == Health::Unknown);
@@ -108,7 +108,7 @@ fn what_the_edges_find_is_told_apart() {
 fn a_path_that_is_lost_is_told_too() {
     let mut w = settled();
     let at = w.region("aws/us-east-1");
-    // All that stand near the German clients, and nobody else.
+    // Only the vantages near the German clients lose the path.
     let fleet = w.fleet();
     let group = fleet.group(&Name::new("edge-de").unwrap()).unwrap();
     for v in tidegate_planner::health::near(&fleet, group) {

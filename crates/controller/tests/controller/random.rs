@@ -1,5 +1,5 @@
-//! Random histories: reports, drains, restores, pauses, reloads, faults of the store and restarts in any order. After
-//! every step the checks of `crate::world::checks` hold; publication itself is checked at the moment it happens.
+//! Runs random histories of reports, drains, restores, pauses, reloads, store failures and restarts. The checks of
+//! `world::checks` run after every step, and each publication is checked as it happens.
 
 use crate::world::shell::Fault;
 use crate::world::*;
@@ -8,7 +8,7 @@ use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use tidegate_controller::*;
 use tidegate_domain::*;
 
-/// What happens, where, and how long it then lasts.
+/// (action, location, milliseconds to run afterwards)
 type Deed = (u8, u8, u16);
 
 const PLACES: [&str; 6] = ["aws", "azure", "gcp", "aws/eu-central-1", "azure/westeurope", "gcp/europe-west4"];
@@ -47,7 +47,7 @@ fn apply(w: &mut World, (what, place, _): Deed) {
             } else {
                 payroll(&[])
             };
-            // The directory has changed whatever the server says to it; a later restart takes it up.
+            // The directory has changed even if the server rejects the reload, and a later restart picks it up.
             let from = w.model().fleet.revision;
             let ask = match reload(&new, from) {
                 Ask::Reload { candidate, from, removals, yes_remove, changes, first, dry_run, .. } => {
@@ -74,7 +74,7 @@ fn history(deeds: &[Deed], breaks: fn(&mut World)) -> Result<(), TestCaseError> 
         checks::journal(&w.shelf).map_err(TestCaseError::fail)?;
         prop_assert!(!w.stopped, "only another server stops this one");
     }
-    // In the end all is well: everything is recorded, published and answered.
+    // After all failures end, everything must be recorded, published and answered.
     if w.shelf.fault != Fault::Torn {
         w.fault(Fault::None);
     }
@@ -90,7 +90,7 @@ fn history(deeds: &[Deed], breaks: fn(&mut World)) -> Result<(), TestCaseError> 
     prop_assert!(restarts > 0 || w.answers.len() == asked, "{} of {} were answered", w.answers.len(), asked);
     let stored = w.shelf.intents().unwrap_or_default();
     let named = tidegate_store::record::NamedIntents::of(&w.model().intents, &w.model().fleet);
-    prop_assert_eq!(stored, named, "what people asked for is what is kept");
+    prop_assert_eq!(stored, named, "stored intents match the active ones");
     Ok(())
 }
 
@@ -110,7 +110,7 @@ fn whatever_happens_what_is_published_is_recorded_and_permitted() {
 #[test]
 fn a_server_that_forgets_wishes_at_a_restart_is_found_out() {
     let found = run(64, |w| w.forgetful = true).unwrap_err();
-    assert!(found.contains("what people asked for is what is kept"), "{found}");
+    assert!(found.contains("stored intents match the active ones"), "{found}");
 }
 
 #[test]

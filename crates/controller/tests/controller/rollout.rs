@@ -1,4 +1,4 @@
-//! A configuration that one edge tries first: what becomes of it, and what never waits for it.
+//! Tests canary rollouts: promotion, rollback, and the work that never waits for a canary.
 
 use crate::world::shell::Fault;
 use crate::world::{World, checks, drain, payroll, reload_first};
@@ -7,7 +7,7 @@ use tidegate_controller::*;
 use tidegate_domain::*;
 use tidegate_store::record::{Entry, Rollout};
 
-/// Another configuration: nothing moves by it.
+/// A configuration with a higher price that moves no traffic.
 fn dearer() -> Candidate {
     payroll(&[("costPerMillion: $0.18", "costPerMillion: $0.19")])
 }
@@ -24,7 +24,7 @@ fn settled() -> World {
     w
 }
 
-/// Sends it, and returns when an edge has it to try.
+/// Submits a configuration and returns once its canary has started.
 #[track_caller]
 fn begin(w: &mut World, new: &Candidate) -> u64 {
     let from = w.model().fleet.revision;
@@ -33,7 +33,7 @@ fn begin(w: &mut World, new: &Candidate) -> u64 {
     assert!(answer.sentences[0].contains(&format!("{} tries it first", trial.edge)), "{:?}", answer.sentences);
     assert_eq!((trial.id, trial.group.as_str()), (answer.id, "edge-de"));
     assert_eq!((trial.fleet.revision, trial.plan.fleet), (new.fleet.revision, new.fleet.revision));
-    assert_eq!(w.model().fleet.revision, from, "all others have what stood");
+    assert_eq!(w.model().fleet.revision, from, "all other edges keep the current configuration");
     answer.id
 }
 
@@ -49,7 +49,7 @@ fn row(w: &World) -> Rollout {
     w.shelf.rollout().expect("a row")
 }
 
-/// Everything is as before, the record holds, and the next one can be sent.
+/// Asserts that the canary was rolled back and that the record is consistent.
 #[track_caller]
 fn is_back(w: &mut World, old: Revision, word: &str) {
     assert!(on_trial(w).is_none(), "the edge is served as all others");
@@ -81,7 +81,7 @@ fn what_one_edge_takes_and_lives_with_goes_to_all() {
     assert!(w.targets >= 2, "probers are given the new list");
     checks::whole(&w).unwrap();
     let rows = persist::rollouts(&*w.shelf.store).unwrap();
-    assert_eq!(rows.len(), 2, "what stood before is a row too: {rows:?}");
+    assert_eq!(rows.len(), 2, "the initial configuration has a row too: {rows:?}");
     let old = persist::documents_of(&*w.shelf.store, rows[0].documents).unwrap();
     assert_eq!(old, payroll(&[]).sources, "and can be sent again");
 }
@@ -92,7 +92,7 @@ fn what_the_edge_refuses_no_other_edge_sees() {
     begin(&mut w, &dearer());
     let (node, resource_type, words) = ("edge-de-1".to_owned(), "LDS".to_owned(), "cannot bind".to_owned());
     let generation = w.model().generation;
-    // Another edge's refusal says nothing of the trial.
+    // Another edge's rejection does not affect the canary.
     let other = Input::Nacked { node: "edge-de-2".into(), resource_type: "CDS".into(), generation, words: "no".into() };
     w.feed(vec![other]);
     assert!(on_trial(&w).is_some());
@@ -110,12 +110,12 @@ fn an_edge_that_is_silent_or_leaves_ends_it() {
     is_back(&mut w, old, "did not take it in time");
     let id = begin(&mut w, &dearer());
     w.feed(vec![Input::Trial { id: id + 1, seen: Tried::Gone }]);
-    assert!(on_trial(&w).is_some(), "a word on another one");
+    assert!(on_trial(&w).is_some(), "an event for another rollout is ignored");
     w.feed(vec![Input::Trial { id, seen: Tried::Gone }]);
     is_back(&mut w, old, "went away");
 }
 
-/// A second's requests of the edge on trial, of which so many fail everywhere.
+/// One second of the canary edge's requests, with `errors` failures in every region.
 fn erring(fleet: &Fleet, errors: u64) -> Input {
     let place = |r: &Region| PlaceLoad {
         region: r.name.to_string(),
@@ -147,7 +147,7 @@ fn worse_health_is_taken_back_at_once_and_held_against_no_place() {
     w.feed(vec![erring(&fleet, 50)]);
     w.run(100);
     is_back(&mut w, old, "requests failed");
-    // What it still reports of the trial does not count either.
+    // Late reports that cover the canary do not count either.
     w.feed(vec![erring(&fleet, 50)]);
     w.run(4_000);
     assert!(w.model().at_edges.traffic.iter().all(|t| t.errors == 0), "{:?}", w.model().at_edges.traffic);
@@ -180,12 +180,12 @@ fn an_outage_never_waits_for_a_trial() {
         w.kill("aws");
         let took = w.until(10_000, "aws is left", |w| w.carried("aws") == 0);
         if trial {
-            is_back(&mut w, old, "had to change meanwhile");
+            is_back(&mut w, old, "had to be published to all edges meanwhile");
         }
         took
     };
     let (with, without) = (killed(true), killed(false));
-    assert!(with <= without + 2 * crate::world::STEP_MS, "{with} ms with a trial, {without} ms without");
+    assert!(with <= without + 2 * crate::world::STEP_MS, "{with} ms with a canary, {without} ms without");
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn a_person_does_not_wait_for_a_trial_and_a_second_one_does() {
     let second = reload_first(&dearer(), old, First::Edge { named: None, edges: edges() });
     assert_eq!(w.ask(second).unwrap_err().kind, DenialKind::OnTrial);
     w.ask(drain("azure")).unwrap();
-    is_back(&mut w, old, "had to change meanwhile");
+    is_back(&mut w, old, "had to be published to all edges meanwhile");
     let id = begin(&mut w, &dearer());
     assert_eq!(w.ask(Ask::Withdraw { id: Some(id + 1) }).unwrap_err().kind, DenialKind::NotFound);
     w.ask(Ask::Withdraw { id: None }).unwrap();
@@ -218,10 +218,10 @@ fn taking_it_back_needs_no_store() {
     assert!(on_trial(&w).is_none(), "at once, though nothing can be recorded");
     w.fault(Fault::None);
     w.run(8_000);
-    is_back(&mut w, old, "fare worse");
+    is_back(&mut w, old, "got worse");
 }
 
-/// The server is killed at every write of a rollout, which was kept or was not.
+/// Kills the server at each write of a rollout, with the write either persisted or lost.
 #[test]
 fn a_kill_at_any_write_leaves_the_old_or_the_new() {
     let (old, new) = (payroll(&[]), dearer());
@@ -238,7 +238,7 @@ fn a_kill_at_any_write_leaves_the_old_or_the_new() {
             }
             w.run(14_000);
             w.shelf.cut = None;
-            // A start takes what was committed: that is what the documents of the store say.
+            // A restart uses the committed configuration, given by the stored documents.
             let stands = persist::documents(&*w.shelf.store).unwrap().unwrap();
             let is_new = stands == new.sources;
             assert!(is_new || stands == old.sources, "write {at}, kept {kept}: half a configuration");
@@ -269,7 +269,7 @@ fn a_reload_for_all_at_once_has_a_row_too() {
     assert!(Arc::ptr_eq(&w.fleet(), &new.fleet));
 }
 
-/// What is answered where one edge of each group could try the example with this edit.
+/// Returns the reply to submitting the edited example, with one eligible edge per group.
 fn offered(edit: (&str, &str), named: Option<&str>) -> Vec<String> {
     let mut w = settled();
     let here = |group: &str| EdgeHere { name: format!("{group}-1"), group: group.to_owned(), elsewhere: false };

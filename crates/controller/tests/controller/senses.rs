@@ -1,4 +1,4 @@
-//! What the loop knows besides verdicts: words and probes of providers' APIs, and members that the gossip has lost.
+//! Tests findings other than verdicts: provider API overrides and probes, and lost gossip members.
 
 use crate::world::*;
 use tidegate_controller::*;
@@ -23,16 +23,16 @@ fn a_word_on_an_api_holds_what_is_asked_for_and_ends_by_itself() {
     w.run(1_000);
     assert_eq!(findings(&w), ["api aws in trouble"]);
     let denial = w.ask(drain("aws")).unwrap_err();
-    assert!(denial.kind == DenialKind::Unsafe && denial.why.contains("the API of aws is in trouble"), "{denial:?}");
+    assert!(denial.kind == DenialKind::Unsafe && denial.why.contains("the API of aws is impaired"), "{denial:?}");
     w.run(56_000);
-    assert_eq!(w.told_of("alarm").iter().filter(|t| t.text.contains("word on the API of aws ends in")).count(), 1);
+    assert_eq!(w.told_of("alarm").iter().filter(|t| t.text.contains("override for the API of aws ends in")).count(), 1);
     assert_eq!(w.model().override_ends(w.now().wall)["api_word"].map(|e| (e - w.now().wall).0 > 0), Some(true));
     w.run(6_000);
     assert!(findings(&w).is_empty());
     let (said, told) = (w.told_of("api"), w.told_of("finding"));
     let texts: Vec<&str> = said.iter().map(|t| t.text.as_str()).collect();
     assert!(texts[0].starts_with("ann said that the API of aws is in trouble until"), "{texts:?}");
-    assert!(texts[1].starts_with("expiry ended the word on the API of aws"), "{texts:?}");
+    assert!(texts[1].starts_with("expiry ended the override for the API of aws"), "{texts:?}");
     assert_eq!(told.len(), 2, "begun and over");
     w.ask(drain("aws")).unwrap();
     w.until(60_000, "aws empty", |w| w.carried("aws") == 0);
@@ -113,7 +113,7 @@ fn lost_members_whose_places_are_well_are_a_cut_and_no_verdict() {
     w.run(2_000);
     assert_eq!(findings(&w), ["gossip of this server cut"]);
     let evidence = w.model().findings()[0].evidence.clone();
-    assert_eq!(evidence, "2 of 8 probers are lost to it while their places are seen well: azure-1, gcp-1");
+    assert_eq!(evidence, "2 of 8 probers are unreachable although their regions are healthy: azure-1, gcp-1");
     assert_eq!(w.plan(), stood, "nothing moves");
     w.run(61_000);
     assert!(w.model().alarms.iter().any(|a| a.alarm == Alarm::Partition), "{:?}", w.model().alarms);
@@ -143,7 +143,7 @@ fn an_outage_is_no_cut() {
         w.run(1_000);
         assert!(!cut(&w), "{:?}", findings(&w));
     }
-    // it comes back, and its probers are heard again some seconds after the place is well
+    // AWS recovers, and its probers rejoin some seconds after it is healthy.
     w.dead.clear();
     for _ in 0..12 {
         w.run(1_000);
@@ -151,7 +151,7 @@ fn an_outage_is_no_cut() {
     }
 }
 
-/// The clock of the machine before was ahead, and its successor numbers its start lower.
+/// The old host's clock was ahead, so its replacement has a lower incarnation.
 #[test]
 fn a_vantage_whose_machine_was_replaced_is_believed_after_a_silence() {
     let mut w = settled();
@@ -161,7 +161,7 @@ fn a_vantage_whose_machine_was_replaced_is_believed_after_a_silence() {
     let before = old(&w);
     w.run(20_000);
     let refused = old(&w);
-    assert!(refused >= before + 15, "an earlier number is an old report, as long as it may be one: {refused}");
+    assert!(refused >= before + 15, "a lower incarnation is rejected while it could be a stale report: {refused}");
     w.run(15_000);
     let last = old(&w);
     w.run(20_000);
@@ -178,5 +178,5 @@ fn vantages_that_repeat_themselves_cause_no_cycles() {
     assert!((20..=30).contains(&cycles), "one a second, whatever is repeated: {cycles} in 20 s");
     w.kill("aws");
     let took = w.until(5_000, "aws empty", |w| w.carried("aws") == 0);
-    assert!(took < 3_000, "what changes is judged at once: {took} ms");
+    assert!(took < 3_000, "changes are evaluated immediately: {took} ms");
 }

@@ -1,5 +1,5 @@
-//! Several servers on one store: any of them may be killed, stand still, or lose its way to the store, at any moment. The
-//! store, the writes and the reading are the ones that ship; only time and the ways to the store are made here.
+//! Tests leader election among servers that may be killed, paused or cut off from the store at any moment. Store, write
+//! and read code is the production code. Only time and the store connections are simulated.
 
 use crate::world::{STEP_MS, drain, payroll, reload_first};
 use proptest::prelude::*;
@@ -14,35 +14,35 @@ use tidegate_store::conformance::Hand;
 use tidegate_store::record::{Driver, EntryBody};
 
 const SERVERS: usize = 3;
-/// The way to the store and back.
+/// Round-trip time to the store.
 const STORE_MS: u64 = 20;
 
-/// One server's way to the store.
+/// The state of a server's connection to the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
     Open,
-    /// Writes get there and no answer comes back; beats do not get there, and nothing can be read.
+    /// Writes arrive but get no response. Heartbeats and reads are lost.
     Lossy,
-    /// Nothing gets there.
+    /// Nothing arrives.
     Shut,
-    /// What is written gets there, and no answer comes back.
+    /// Writes and heartbeats arrive but get no response.
     Deaf,
 }
 
 struct Server {
     controller: Controller,
     heads: Heads,
-    /// Its monotonic clock began so long ago.
+    /// Offset of its monotonic clock.
     base: u64,
     alive: bool,
-    /// Stands still until then.
+    /// Paused until this time.
     still: u64,
     way: Way,
     mail: BTreeMap<(u64, u64), Input>,
     generation: u64,
-    /// Effects that a standstill caught between decision and deed are run when it ends.
+    /// Effects delayed by a pause. They run when it ends.
     held: Vec<Effect>,
-    /// What one edge was to be served; none: what all are.
+    /// Canary plans that it was asked to serve. `None` ends a canary.
     trials: Vec<Option<Trial>>,
 }
 
@@ -54,17 +54,17 @@ struct Cell {
     mails: u64,
     dead: Option<ProviderIx>,
     dead_since: u64,
-    /// The highest term that any kept write had.
+    /// The highest term of any persisted write.
     term: u64,
     answers: Vec<Result<Answer, Denial>>,
     terms: u64,
-    /// What taking over takes, reading included.
+    /// Duration of a takeover, including the reads.
     leads_in: u64,
     /// The server to which all edges are connected, if there are any.
     edges_at: Option<usize>,
-    /// Where every request fails, whatever the probers see.
+    /// The provider where every request fails, whatever the probers see.
     erring: Option<ProviderIx>,
-    /// Servers that no prober's word reaches.
+    /// Servers that receive no prober reports.
     unheard: Vec<usize>,
 }
 
@@ -155,8 +155,8 @@ impl Cell {
                     let kept = persist::write(&*store, end_revision, puts, &blobs, safety, term);
                     if matches!(kept, Stored::Done { .. }) {
                         // I2: no effect under a term below the highest seen.
-                        let term = term.expect("one of several names its term");
-                        assert!(term >= self.term, "kept under term {term}, after term {}", self.term);
+                        let term = term.expect("a clustered server's write carries its term");
+                        assert!(term >= self.term, "persisted under term {term}, after term {}", self.term);
                         self.term = term;
                     }
                     answer = if way == Way::Open { kept } else { answer };
@@ -197,7 +197,7 @@ impl Cell {
                 }
             }
             Effect::Answer { answer, .. } => self.answers.push(answer),
-            Effect::Stop { why } => panic!("one of several stops for good: {why}"),
+            Effect::Stop { why } => panic!("a clustered server stopped permanently: {why}"),
             Effect::Try(trial) => self.servers[i].trials.push(trial),
             Effect::Targets(_) | Effect::Tell(_) | Effect::Detected { .. } | Effect::Acked { .. } => {}
         }
@@ -243,7 +243,7 @@ impl Cell {
         }
     }
 
-    /// Every vantage tells every server each half second what it sees.
+    /// Every vantage reports to every server each half second.
     fn probe(&mut self) {
         let fleet = Arc::clone(&self.candidate.fleet);
         for v in 0..fleet.vantages.len() {
@@ -272,7 +272,8 @@ impl Cell {
         }
     }
 
-    /// Each second two edges of each group say what they sent by the plan: to their server, which tells the others somewhat later.
+    /// Each second, two edges per group report their planned load to their server, which forwards it to the others with
+    /// a delay.
     fn drive(&mut self) {
         let Some(home) = self.edges_at.filter(|_| self.clock.is_multiple_of(1_000)) else { return };
         let Some(plan) = self.servers[home].controller.model().and_then(|m| m.plan) else { return };
@@ -340,9 +341,9 @@ impl Cell {
 
 fn settled() -> Cell {
     let mut cell = Cell::new(payroll(&[]));
-    cell.until(1_000, "somebody drives", |cell| cell.drivers().len() == 1);
+    cell.until(1_000, "a leader is elected", |cell| cell.drivers().len() == 1);
     cell.run(15_000);
-    assert_eq!((cell.drivers().len(), cell.terms), (1, 1), "nobody takes over from one that lives");
+    assert_eq!((cell.drivers().len(), cell.terms), (1, 1), "a live leader is not replaced");
     assert!(cell.servers.iter().all(|s| s.generation > 0 && s.generation == cell.servers[0].generation));
     cell
 }
@@ -365,34 +366,34 @@ fn a_killed_driver_is_followed_within_three_seconds_and_a_loss_meanwhile_is_answ
     let first = cell.drivers()[0];
     cell.kill(first);
     (cell.dead, cell.dead_since) = (Some(aws), cell.clock);
-    let took = cell.until(3_000, "another drives", |cell| !cell.drivers().is_empty());
-    assert!(took > 1_000, "a silence was waited for: {took} ms");
+    let took = cell.until(3_000, "another server leads", |cell| !cell.drivers().is_empty());
+    assert!(took > 1_000, "the election timeout was observed: {took} ms");
     let next = cell.drivers()[0];
-    // Whoever takes over has sensed all along: the loss is answered with its first cycle.
+    // The new leader has been evaluating health all along, so its first cycle handles the outage.
     cell.until(100, "aws is left", |cell| cell.weight_of(next, aws) == 0);
     cell.start(first);
     cell.run(5_000);
-    assert_eq!(cell.drivers(), [next], "who comes back follows");
+    assert_eq!(cell.drivers(), [next], "the restarted server is a follower");
     assert_eq!(cell.weight_of(first, aws), 0);
-    // The verdict came when nobody wrote the journal: it is told with the term.
+    // The verdict was reached while there was no leader, so it is journalled in the new term.
     let end = history::end(&*cell.store).unwrap().sequence;
     let entries = history::entries(&*cell.store, 0, end, 1_000).unwrap();
     let told: Vec<String> = entries.iter().map(|entry| entry.sentence()).collect();
-    let term = told.iter().rposition(|text| text.contains("drives under term 2")).expect("a term was taken");
+    let term = told.iter().rposition(|text| text.contains("became leader in term 2")).expect("a term was taken");
     assert!(told[..term].iter().all(|text| !text.contains("down")), "{told:?}");
     assert!(told[term..].iter().any(|text| text.starts_with("aws is down (")), "{told:?}");
 }
 
-/// Its beats are kept, and it hears nothing of it: it must not look alive for as long as that lasts.
+/// Its heartbeats are persisted but it gets no responses. It must not look alive meanwhile.
 #[test]
 fn a_driver_without_answers_of_the_store_is_followed_though_its_beats_get_there() {
     let mut cell = settled();
     let first = cell.drivers()[0];
     cell.servers[first].way = Way::Deaf;
-    cell.until(3_000, "another drives", |cell| cell.terms == 2);
+    cell.until(3_000, "another server leads", |cell| cell.terms == 2);
     cell.run(5_000);
     cell.servers[first].way = Way::Open;
-    cell.until(5_000, "one drives", |cell| cell.drivers().len() == 1);
+    cell.until(5_000, "exactly one leader", |cell| cell.drivers().len() == 1);
     assert!(cell.terms == 2 && cell.drivers() != [first], "{} terms", cell.terms);
 }
 
@@ -405,11 +406,12 @@ fn a_beat_after_one_without_an_answer_holds_nobody_up() {
         cell.servers[first].way = Way::Deaf;
         cell.run(1_000 + phase * 500);
         cell.start((first + 1) % SERVERS);
-        cell.until(2_000, "one silence is enough", |cell| cell.terms == 2);
+        cell.until(2_000, "one election timeout is enough", |cell| cell.terms == 2);
     }
 }
 
-/// A driver whose gossip is cut sees no outage; another does. Where nobody hears the probers nothing changes hands.
+/// A leader cut off from gossip cannot see outages, but another server can. If no server gets reports, the leader
+/// stays.
 #[test]
 fn a_driver_that_hears_no_prober_hands_over_to_one_that_does() {
     let mut cell = settled();
@@ -418,30 +420,30 @@ fn a_driver_that_hears_no_prober_hands_over_to_one_that_does() {
     cell.unheard = vec![first];
     cell.run(1_000);
     (cell.dead, cell.dead_since) = (Some(aws), cell.clock);
-    // What it heard last counts for two seconds; then its next beat says that it yields, and nobody waits for a silence.
-    let took = cell.until(2_000, "another drives", |cell| cell.terms == 2);
-    assert!(took > 500, "not while it still may be heard: {took} ms");
+    // Its last reports count for two seconds. Its next heartbeat then steps down, so no election timeout is needed.
+    let took = cell.until(2_000, "another server leads", |cell| cell.terms == 2);
+    assert!(took > 500, "not while its reports are still fresh: {took} ms");
     cell.until(500, "aws is left", |cell| (0..SERVERS).any(|i| cell.weight_of(i, aws) == 0));
     cell.until(1_000, "all serve that", |cell| (0..SERVERS).all(|i| cell.weight_of(i, aws) == 0));
     let next = cell.drivers()[0];
     assert_ne!(next, first);
-    // It is deaf still, and the driver is too from now on.
+    // Now no server gets reports, including the leader.
     cell.unheard = (0..SERVERS).collect();
     cell.run(70_000);
     assert_eq!((cell.terms, cell.drivers()), (2, vec![next]));
-    // One that is deaf takes over as soon as any other when the driver is gone.
+    // A server without reports still takes over when the leader dies.
     cell.kill(next);
-    let took = cell.until(3_000, "another drives", |cell| cell.terms == 3);
-    assert!(took > 1_000, "a silence was waited for: {took} ms");
+    let took = cell.until(3_000, "another server leads", |cell| cell.terms == 3);
+    assert!(took > 1_000, "the election timeout was observed: {took} ms");
     cell.until(500, "it knows", |cell| !cell.drivers().is_empty());
-    // It never heard them. As soon as another does, that one drives.
+    // This leader never got reports. Another server takes over as soon as it gets them.
     let (third, hears) =
         (cell.drivers()[0], (0..SERVERS).find(|i| cell.servers[*i].alive && !cell.drivers().contains(i)));
     cell.unheard = vec![third];
-    cell.until(4_000, "the one that hears them drives", |cell| cell.drivers() == [hears.unwrap()]);
+    cell.until(4_000, "the server with reports leads", |cell| cell.drivers() == [hears.unwrap()]);
 }
 
-/// The driver has no edge of its own, and whoever follows it has seen what it saw.
+/// The leader has no edges of its own, and its successor has seen the same load reports.
 #[test]
 fn what_edges_see_at_another_server_counts_with_every_driver() {
     let mut cell = settled();
@@ -455,16 +457,16 @@ fn what_edges_see_at_another_server_counts_with_every_driver() {
     let took = cell.until(20_000, "aws is left", |cell| (0..SERVERS).all(|i| cell.weight_of(i, aws) == 0));
     assert!(stood > 0 && took > 1_000, "{took} ms");
 
-    // The same again, but the driver dies as it begins.
+    // The same again, but the leader dies as the errors begin.
     let mut cell = settled();
     cell.edges_at = Some(home);
     cell.run(10_000);
     cell.kill(first);
     cell.erring = Some(aws);
-    cell.until(3_000, "another drives", |cell| !cell.drivers().is_empty());
+    cell.until(3_000, "another server leads", |cell| !cell.drivers().is_empty());
     let next = cell.drivers()[0];
     let took = cell.until(took, "aws is left", |cell| cell.weight_of(next, aws) == 0);
-    println!("left {took} ms after the change of hands");
+    println!("left {took} ms after the takeover");
 }
 
 #[test]
@@ -474,20 +476,20 @@ fn one_that_follows_names_the_driver_and_one_that_resigns_is_followed_at_once() 
     let other = (first + 1) % SERVERS;
     let denial = cell.ask(other, drain("azure")).unwrap_err();
     assert_eq!(denial.elsewhere, Some(format!("http://10.0.0.{first}:8400")));
-    assert!(denial.why.contains(&format!("server-{first} drives")), "{denial:?}");
+    assert!(denial.why.contains(&format!("server-{first} is the leader")), "{denial:?}");
     assert!(cell.ask(first, drain("azure")).is_ok());
     cell.run(1_000);
     assert_eq!(cell.servers[other].controller.model().unwrap().intents.drains.len(), 1, "it knows the drain too");
     persist::resign(&*cell.store, cell.term).unwrap();
     cell.kill(first);
-    let took = cell.until(500, "another drives", |cell| !cell.drivers().is_empty());
+    let took = cell.until(500, "another server leads", |cell| !cell.drivers().is_empty());
     assert!(took < 300, "{took} ms");
     let next = cell.drivers()[0];
     assert_eq!(cell.servers[next].controller.model().unwrap().intents.drains.len(), 1, "a drain outlives its server");
 }
 
-/// All servers serve a trial, for its edge may be connected to any. Whoever follows its driver takes it back, and no edge is given it
-/// once more.
+/// Every server serves a canary, because its edge may connect to any. The next leader rolls it back, and it is never
+/// served again.
 #[test]
 fn a_trial_ends_with_its_driver() {
     let mut cell = settled();
@@ -499,7 +501,7 @@ fn a_trial_ends_with_its_driver() {
     cell.until(1_000, "all serve it", |cell| cell.servers.iter().all(serves));
     cell.kill(first);
     cell.servers.iter_mut().for_each(|server| server.trials.clear());
-    cell.until(3_000, "another drives", |cell| !cell.drivers().is_empty());
+    cell.until(3_000, "another server leads", |cell| !cell.drivers().is_empty());
     cell.run(1_000);
     for server in cell.servers.iter().filter(|server| server.alive) {
         let again = server.trials.iter().filter(|trial| trial.is_some()).count();
@@ -509,7 +511,7 @@ fn a_trial_ends_with_its_driver() {
     assert_eq!((row.to, row.stage), (new.fleet.revision, RolloutStage::Back));
 }
 
-/// It dies while the store is away, so that nobody can take over: its row still names it.
+/// The leader dies while the store is unreachable, so nobody can take over and its row remains.
 #[test]
 fn a_driver_that_has_long_been_silent_is_nobody() {
     let mut cell = settled();
@@ -521,21 +523,21 @@ fn a_driver_that_has_long_been_silent_is_nobody() {
     cell.run(4_000);
     assert_eq!(named(&cell), Some(format!("server-{first}")), "it may only be slow");
     cell.until(3_000, "it is named no more", |cell| named(cell).is_none());
-    assert!(cell.servers[other].controller.model().unwrap().nobody_drives(), "that wakes somebody");
+    assert!(cell.servers[other].controller.model().unwrap().nobody_drives(), "this raises an alert");
     let denial = cell.ask(other, drain("azure")).unwrap_err();
-    assert!(denial.elsewhere.is_none() && denial.why == "no server drives now", "{denial:?}");
+    assert!(denial.elsewhere.is_none() && denial.why == "no server is the leader now", "{denial:?}");
     let words = "no leader".to_owned();
     cell.feed(other, vec![Input::Looked(StoreState::Unavailable { words })]);
     let denial = cell.ask(other, drain("azure")).unwrap_err();
     assert!(denial.elsewhere.is_none() && denial.why.ends_with("does not answer: no leader"), "{denial:?}");
     assert!(denial.lift.contains("store-away"), "{denial:?}");
-    assert!(!cell.servers[other].controller.model().unwrap().nobody_drives(), "another may, where the store answers");
+    assert!(!cell.servers[other].controller.model().unwrap().nobody_drives(), "a server that reaches the store may be the leader");
     cell.servers.iter_mut().for_each(|server| server.way = Way::Open);
     let dead = format!("server-{first}");
     cell.until(3_000, "the next one is named", |cell| named(cell).is_some_and(|name| name != dead));
 }
 
-/// A store that was emptied, or restored at the same address, gives out its revisions anew.
+/// A store that was wiped, or restored at the same address, restarts its revisions.
 #[test]
 fn a_driver_is_seen_though_its_row_has_a_lower_revision() {
     let mut cell = settled();
@@ -545,7 +547,7 @@ fn a_driver_is_seen_though_its_row_has_a_lower_revision() {
     assert_eq!(cell.servers[other].controller.model().unwrap().driver, Some(driver));
 }
 
-/// Nobody asks anything and nothing happens: only its beats tell.
+/// With no commands or changes, only heartbeats reveal the failure.
 #[test]
 fn a_driver_with_nothing_to_write_knows_that_its_store_is_away() {
     let mut cell = settled();
@@ -557,18 +559,18 @@ fn a_driver_with_nothing_to_write_knows_that_its_store_is_away() {
     cell.servers[first].way = Way::Shut;
     cell.until(1_000, "it knows", |cell| matches!(store(cell), StoreState::Unavailable { .. }));
     cell.servers[first].way = Way::Open;
-    // It leaves the others the time to take over before it beats again.
+    // It gives the others time to take over before its next heartbeat.
     cell.until(4_000, "it knows that the store is back", |cell| store(cell) == StoreState::Well);
     assert_eq!((cell.drivers(), history::end(&*cell.store).unwrap()), (vec![first], end), "nothing was written");
 }
 
-/// As a prefix that somebody deletes, or members that begin with new disks.
+/// For example, the prefix is deleted or the members start with new disks.
 #[test]
 fn a_store_that_is_emptied_under_its_servers_is_filled_with_all_that_stood() {
     let mut cell = settled();
     let first = cell.drivers()[0];
     cell.kill(first);
-    cell.until(3_000, "another drives", |cell| !cell.drivers().is_empty());
+    cell.until(3_000, "another server leads", |cell| !cell.drivers().is_empty());
     cell.start(first);
     cell.run(1_000);
     let drives = cell.drivers()[0];
@@ -576,19 +578,19 @@ fn a_store_that_is_emptied_under_its_servers_is_filled_with_all_that_stood() {
     cell.run(1_000);
     let generation = cell.servers[drives].generation;
     cell.store = Arc::new(Memory::new(Hand::default().clock(), 64));
-    // That no term comes again is seen with each write.
-    cell.until(3_000, "a plan is kept there", |cell| persist::committed(&*cell.store).unwrap().is_some());
+    // Every write checks that no term is reused.
+    cell.until(3_000, "a plan is stored", |cell| persist::committed(&*cell.store).unwrap().is_some());
     assert!(persist::term(&*cell.store).unwrap() > 2);
     cell.run(1_000);
     (0..SERVERS).for_each(|i| cell.kill(i));
     (0..SERVERS).for_each(|i| cell.start(i));
-    cell.until(3_000, "one drives", |cell| cell.drivers().len() == 1);
+    cell.until(3_000, "exactly one leader", |cell| cell.drivers().len() == 1);
     cell.run(2_000);
     let azure = cell.candidate.fleet.provider(&Name::new("azure").unwrap()).unwrap();
     for i in 0..SERVERS {
         let model = cell.servers[i].controller.model().unwrap();
         assert!(model.generation > generation, "generation {} after {generation}", model.generation);
-        assert_eq!((model.intents.drains.len(), cell.weight_of(i, azure)), (1, 0), "the drain stands at server-{i}");
+        assert_eq!((model.intents.drains.len(), cell.weight_of(i, azure)), (1, 0), "the drain is active at server-{i}");
     }
 }
 
@@ -599,16 +601,16 @@ fn one_whose_wish_was_granted_without_a_word_does_not_take_itself_for_another() 
     let (second, third) = ((first + 1) % SERVERS, (first + 2) % SERVERS);
     cell.kill(first);
     cell.kill(third);
-    // It has seen the last beat.
+    // Let it see the last heartbeat.
     cell.run(500);
     cell.servers[second].way = Way::Deaf;
     cell.until(3_000, "it has the term", |cell| cell.terms == 2);
     cell.servers[second].way = Way::Open;
     cell.run(100);
-    assert!(cell.drivers().is_empty(), "it has heard nothing");
+    assert!(cell.drivers().is_empty(), "it got no response");
     let denial = cell.ask(second, drain("azure")).unwrap_err();
-    assert!(denial.elsewhere.is_none() && denial.why == "no server drives now", "{denial:?}");
-    let took = cell.until(600, "it drives, and waits for no silence", |cell| cell.drivers() == [second]);
+    assert!(denial.elsewhere.is_none() && denial.why == "no server is the leader now", "{denial:?}");
+    let took = cell.until(600, "it leads without waiting for the election timeout", |cell| cell.drivers() == [second]);
     println!("after {took} ms more");
     assert_eq!(cell.terms, 3);
 }
@@ -618,11 +620,11 @@ fn a_driver_that_wakes_late_does_nothing() {
     let mut cell = settled();
     let aws = cell.candidate.fleet.provider(&Name::new("aws").unwrap()).unwrap();
     let first = cell.drivers()[0];
-    // A person's wish is on its way to the store when the machine stands still.
+    // The process pauses while a command's write is on its way to the store.
     cell.servers[first].still = cell.clock + 6_000;
     let ask = Input::Ask { ticket: Ticket(7), by: "ann".into(), reason: "late".into(), ask: drain("aws") };
     cell.feed(first, vec![ask]);
-    assert!(!cell.servers[first].held.is_empty(), "something was caught under way");
+    assert!(!cell.servers[first].held.is_empty(), "an effect was delayed by the pause");
     cell.run(5_000);
     assert_eq!(cell.terms, 2);
     cell.until(3_000, "the answer", |cell| !cell.answers.is_empty());
@@ -630,14 +632,14 @@ fn a_driver_that_wakes_late_does_nothing() {
     assert!(matches!(denial.kind, DenialKind::Follows | DenialKind::Unavailable), "{denial:?}");
     cell.run(1_000);
     assert_ne!(cell.drivers(), [first]);
-    assert!(cell.weight_of(first, aws) > 0, "the late wish was not kept");
+    assert!(cell.weight_of(first, aws) > 0, "the late command was not persisted");
 }
 
-/// Its write was kept and not answered, its beats are lost, another takes over slowly: the end of the journal says what it wrote
-/// itself, and its term is over all the same.
+/// The leader's write is persisted but unanswered, its heartbeats are lost, and another server takes over slowly. The
+/// journal end matches its own write, yet its term is over.
 #[test]
 fn a_write_without_an_answer_gives_no_term_back() {
-    // Whether it reads the end before its next beat is refused is a matter of phase.
+    // Timing decides whether it reads the end before its next heartbeat is rejected.
     for phase in 0..13 {
         let mut cell = settled();
         let first = cell.drivers()[0];
@@ -654,7 +656,7 @@ fn a_write_without_an_answer_gives_no_term_back() {
     }
 }
 
-/// Faults at random: (what, who, how long).
+/// A random fault: (action, server, duration).
 type Deed = (u8, u8, u16);
 
 fn apply(cell: &mut Cell, (what, who, lasts): Deed) {
@@ -683,11 +685,11 @@ fn drain_or_not(place: &str, lasts: u16) -> Ask {
     if lasts.is_multiple_of(2) { drain(place) } else { crate::world::restore(place) }
 }
 
-/// Two drivers at once, pauses, lost answers: never a write under an old term (I2, in `run_effect`), the journal stays one
-/// chain, and when all is well again one drives and all serve the same.
+/// Under simultaneous leaders, pauses and lost responses, no write uses an old term (I2, checked in `run_effect`) and
+/// the journal stays one chain. After recovery there is one leader and all servers serve the same plan.
 #[test]
 fn whatever_happens_to_them_one_history_comes_of_it() {
-    // A tenth of what other properties take: each case is a minute of three servers. `PROPTEST_CASES` counts.
+    // Run a tenth of `PROPTEST_CASES`, because each case simulates a minute of three servers.
     let cases = (Config::default().cases / 10).max(1);
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let mut runner =
@@ -706,7 +708,7 @@ fn whatever_happens_to_them_one_history_comes_of_it() {
         }
         cell.run(20_000);
         let drivers = cell.drivers();
-        prop_assert_eq!(drivers.len(), 1, "one drives in the end");
+        prop_assert_eq!(drivers.len(), 1, "exactly one leader in the end");
         let generations: Vec<u64> = cell.servers.iter().map(|s| s.generation).collect();
         prop_assert!(generations.iter().all(|g| *g == generations[0]), "all serve the same: {:?}", generations);
         one_chain(&cell)
@@ -714,7 +716,7 @@ fn whatever_happens_to_them_one_history_comes_of_it() {
     run.unwrap_or_else(|e| panic!("{e}"));
 }
 
-/// The journal is whole, and terms and generations only rise in it.
+/// Checks that the journal is intact and that its terms and generations only increase.
 fn one_chain(cell: &Cell) -> Result<(), TestCaseError> {
     let (mut after, mut last) = (0, (0, 0));
     while let Some(slice) = Some(persist_slice(cell, after)?) {

@@ -1,8 +1,7 @@
-//! Whom this member knows by hash, which of their datagrams it has had, and who knows it.
+//! The table of known senders, with replay protection.
 //!
-//! Owns the memory of senders and the replay guard: every (sender, counter) passes at most once, and an earlier start of a
-//! sender is over as soon as a later one was heard. Refuses senders whom nobody has named, and whole identities by a clock
-//! that is far off, when they are heard for the first time.
+//! Each (sender, counter) pair is accepted at most once, and a sender's earlier generation is rejected once a later one
+//! has been seen. Unknown hashes are rejected, as are new senders whose clock is far off.
 
 use crate::gossip::identity::Id;
 use crate::gossip::seal::DropReason;
@@ -11,14 +10,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tidegate_domain::{Millis, Mono};
 
-/// How far back a datagram's counter may lie behind the sender's newest.
+/// Maximum distance of a datagram's counter behind the sender's newest.
 const WINDOW: u32 = 1024;
-/// Senders remembered at once; the one heard least recently makes room.
+/// Capacity of the table. The least recently seen sender is evicted.
 const SENDERS_MAX: usize = 4096;
-/// How far the wall clock of a sender's first datagram may differ from ours. Later ones are judged by the
-/// counter alone, so that a stepping clock cannot cut off a member that is known.
+/// Maximum clock skew on a sender's first datagram. Later ones are checked by counter only, so a clock step cannot cut
+/// off a known member.
 const SKEW_MAX_MS: u64 = 15 * 60_000;
-/// Whoever has addressed us by our whole identity is taken to know it for so long.
+/// How long a peer is assumed to know our full identity after addressing us by it.
 const KNOWS_FOR: Millis = Millis(600_000);
 
 /// A sender's highest counter and which of the 1,024 before it were seen.
@@ -60,35 +59,35 @@ fn slot(counter: u32) -> (usize, u64) {
 struct Sender {
     id: Id,
     window: Window,
-    /// When it last addressed us by our whole identity.
+    /// When the sender last addressed us by our full identity.
     named_us: Option<Mono>,
     heard: u64,
 }
 
-/// A datagram, as it is judged.
+/// The fields of a datagram that the replay check needs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Mark {
     /// The sender's hash.
     pub(crate) from: u64,
     pub(crate) counter: u32,
-    /// Whether it is addressed to our whole identity, and not to our address alone.
+    /// Whether it is addressed to our full identity rather than just our address.
     pub(crate) names_us: bool,
 }
 
-/// The memory.
+/// Known senders and their replay windows.
 #[derive(Debug, Default)]
 pub(crate) struct Acquaintance {
-    /// By hash.
+    /// Keyed by identity hash.
     senders: BTreeMap<u64, Sender>,
-    /// The newest start of each name and address.
+    /// Hash of the newest generation for each address and name.
     newest: BTreeMap<(SocketAddr, Arc<str>), u64>,
     heard: u64,
-    /// Whether anybody ever had to make room.
+    /// Whether any sender was ever evicted.
     forgot: bool,
 }
 
 impl Acquaintance {
-    /// Admits a datagram that names its sender whole. Clocks in milliseconds since 1970.
+    /// Admits a datagram that carries the sender's full identity. Clocks are in milliseconds since 1970.
     pub(crate) fn admit_whole(
         &mut self,
         mark: Mark,
@@ -96,7 +95,7 @@ impl Acquaintance {
         (theirs, ours): (u64, u64),
         now: Mono,
     ) -> Result<(), DropReason> {
-        // The nonce must be the sender's own: else two could come to use one.
+        // The nonce must be derived from this sender, or two senders could reuse one.
         if id.hash() != mark.from {
             return Err(DropReason::Malformed);
         }
@@ -110,9 +109,9 @@ impl Acquaintance {
         self.admit_known(mark, now).map(|_| ())
     }
 
-    /// Admits a datagram that names its sender by hash alone; whom, is told. `find` looks among the members for a sender
-    /// that was never heard directly. No clock is needed: such a datagram is sealed for our whole identity, and so is
-    /// younger than our own start.
+    /// Admits a datagram that identifies its sender by hash only, and returns the sender. `find` looks up members that
+    /// have never contacted us directly. No clock check is needed: the datagram is sealed for our full identity, so it
+    /// is newer than our own start.
     pub(crate) fn admit_known_or(
         &mut self,
         mark: Mark,
@@ -120,7 +119,7 @@ impl Acquaintance {
         now: Mono,
     ) -> Result<Id, DropReason> {
         if !self.senders.contains_key(&mark.from) {
-            // One that we forgot may have been heard before: only its whole identity, with its clock, will do.
+            // An evicted sender could be replayed, so after an eviction we require the full identity and clock.
             let may_find = mark.names_us && !self.forgot;
             let id = may_find.then(find).flatten().ok_or(DropReason::UnknownMember)?;
             self.may_begin(&id)?;
@@ -163,26 +162,26 @@ impl Acquaintance {
         self.senders.insert(hash, sender);
     }
 
-    /// The sender of this hash.
+    /// Looks up a sender by hash.
     pub(crate) fn get(&self, hash: u64) -> Option<&Id> {
         self.senders.get(&hash).map(|sender| &sender.id)
     }
 
-    /// Whether the member of this hash knows our identity: it has lately addressed us by it, and it forgets nobody
-    /// to whom it speaks.
+    /// Whether the peer knows our identity. It does if it recently addressed us by it, because a member never evicts a
+    /// peer it is talking to.
     pub(crate) fn knows_us(&self, hash: u64, now: Mono) -> bool {
         let named = self.senders.get(&hash).and_then(|sender| sender.named_us);
         named.is_some_and(|at| now.since(at) < KNOWS_FOR)
     }
 
-    /// The member of this hash may not know our identity, however it has addressed us: it is told that with the next datagram.
+    /// Makes the next datagram to this peer carry our full identity.
     pub(crate) fn may_not_know_us(&mut self, hash: u64) {
         if let Some(sender) = self.senders.get_mut(&hash) {
             sender.named_us = None;
         }
     }
 
-    /// We have another identity now, of which nobody can know.
+    /// Records that our identity has changed, so no peer knows it yet.
     pub(crate) fn begin_anew(&mut self) {
         self.senders.values_mut().for_each(|sender| sender.named_us = None);
     }

@@ -1,54 +1,52 @@
-//! What a node counts.
-//!
-//! Owns the numbers and what they are called in metrics; refuses to know how they are shown.
+//! A node's counters and their metric names.
 
 use crate::gossip::seal::DropReason;
 
-/// Everything that is counted; all only rise.
+/// Monotonic counters of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
-    /// Datagrams sent and their bytes, without IP and UDP headers.
+    /// Datagrams sent.
     pub sent: u64,
-    /// Bytes of them.
+    /// Bytes sent, excluding IP and UDP headers.
     pub sent_bytes: u64,
-    /// Bytes of them before they were sealed: content, and 10 for sender and receiver.
+    /// Bytes sent before sealing: the content plus 10 for sender and receiver.
     pub payload_bytes: u64,
-    /// Datagrams taken.
+    /// Datagrams accepted.
     pub received: u64,
     dropped: [u64; DropReason::ALL.len()],
-    /// Updates that name by hash a member of whom this node has not heard.
+    /// Updates that referred to an unknown member by hash.
     pub updates_unknown: u64,
-    /// Times that the others had called this node down and it came back under a new generation.
+    /// Times this node was declared down and rejoined with a new generation.
     pub rejoins: u64,
-    /// Suspicions that this node began, for its own probe of a member was answered by nobody.
+    /// Suspicions this node raised because its own probe went unanswered.
     pub suspicions: u64,
-    /// Of these, those that stood to their end with the suspect not reached by TCP either.
+    /// Suspicions that expired with the suspect also unreachable over TCP.
     pub confirmed: u64,
-    /// Members that were called down, by this node or by others.
+    /// Members declared down, by this node or others.
     pub downs: u64,
     /// Refuted suspicions whose timer was withheld from foca.
     pub refuted: u64,
-    /// Times that this node was over 150 ms late and set its timers back.
+    /// Times this node ran over 150 ms late and postponed its timers.
     pub stalls: u64,
-    /// Times that a suspicion was held back for 500 ms because this node doubted itself.
+    /// Times a suspicion was extended by 500 ms because local health was poor.
     pub held_in_doubt: u64,
-    /// Suspects that were asked directly, by TCP.
+    /// Direct TCP checks of suspects.
     pub confirms: u64,
-    /// Times that a suspicion was held back for 500 ms because the suspect was reached by TCP.
+    /// Times a suspicion was extended by 500 ms because the suspect was reachable over TCP.
     pub held_reached: u64,
-    /// Keyrings taken while running.
+    /// Keyrings reloaded at runtime.
     pub keyrings_taken: u64,
-    /// Keyring files that were refused while running; the keys before them stand.
+    /// Keyring files rejected at runtime. The previous keys stay in use.
     pub keyrings_refused: u64,
-    /// Reports handed out.
+    /// Reports delivered to the application.
     pub reports: u64,
-    /// Reports of other vantages that were passed on to the servers.
+    /// Reports from other vantages relayed to the servers.
     pub passed: u64,
-    /// Digests of states that were not held here.
+    /// Digests that referred to a full report this node does not have.
     pub digests_unresolved: u64,
-    /// Broadcasts of another version of the report's format.
+    /// Broadcasts in another version of the report format.
     pub reports_other_format: u64,
-    /// Broadcasts that were no report.
+    /// Broadcasts that could not be decoded as a report.
     pub reports_malformed: u64,
 }
 impl Counters {
@@ -57,27 +55,27 @@ impl Counters {
     pub fn dropped(&self, reason: DropReason) -> u64 {
         self.dropped[reason as usize]
     }
-    /// Counts a drop; the shell calls it for what only it can see.
+    /// Counts a dropped datagram. The I/O task also calls this for drops that only it sees.
     pub(crate) fn drop_one(&mut self, reason: DropReason) {
         self.dropped[reason as usize] += 1;
     }
 }
 
-/// Counters of one name, for metrics: the same in every program that has a node.
+/// A metric family, identical in every program that runs a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Family {
     /// Name without the prefix `tidegate_`.
     pub name: &'static str,
-    /// What is counted.
+    /// Help text.
     pub help: &'static str,
-    /// The label that tells the series apart; none when there is one series only.
+    /// The label that distinguishes the series, if there are several.
     pub label: Option<&'static str>,
     /// Value of the label, if there is one, and the count.
     pub series: Vec<(Option<&'static str>, u64)>,
 }
 
 impl Counters {
-    /// Everything, by families.
+    /// Returns all counters as metric families.
     #[must_use]
     pub fn families(&self) -> Vec<Family> {
         let one = |name, help, count| Family { name, help, label: None, series: vec![(None, count)] };
@@ -105,14 +103,14 @@ impl Counters {
         ];
         vec![
             many("gossip_datagrams_total", "Datagrams by direction.", "direction", &datagrams),
-            one("gossip_sent_bytes_total", "Bytes of datagrams sent, without headers of UDP and IP.", self.sent_bytes),
+            one("gossip_sent_bytes_total", "Bytes sent, excluding UDP and IP headers.", self.sent_bytes),
             one("gossip_payload_bytes_total", "Bytes of datagrams sent, before sealing.", self.payload_bytes),
             many("gossip_dropped_total", "Datagrams dropped by reason.", "reason", &dropped),
-            one("gossip_updates_unknown_total", "Updates on members that are not known here.", self.updates_unknown),
-            one("gossip_rejoins_total", "Times it was called down and came back.", self.rejoins),
-            one("gossip_members_down_total", "Members that were called down.", self.downs),
-            one("gossip_stalls_total", "Times its loop was over 150 ms late.", self.stalls),
-            many("gossip_suspicions_total", "What became of its own suspicions.", "event", &suspicions),
+            one("gossip_updates_unknown_total", "Membership updates about unknown members.", self.updates_unknown),
+            one("gossip_rejoins_total", "Times this node was declared down and rejoined.", self.rejoins),
+            one("gossip_members_down_total", "Members declared down.", self.downs),
+            one("gossip_stalls_total", "Times the gossip loop ran over 150 ms late.", self.stalls),
+            many("gossip_suspicions_total", "Events in suspicions raised by this node.", "event", &suspicions),
             many("gossip_reports_total", "Vantage reports by outcome.", "outcome", &reports),
             many("gossip_keyrings_total", "Changed keyring files by outcome.", "outcome", &keyrings),
         ]

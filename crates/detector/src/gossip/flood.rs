@@ -1,27 +1,26 @@
-//! How often one source may bring datagrams that do not open.
+//! Per-source rate limit, in bounded memory, for datagrams that fail to decrypt.
 //!
-//! Owns a bounded memory of addresses. Refuses to let anybody silence a member by writing the member's address on rubbish:
-//! what comes from an address is always tried where something has opened lately, or where a member is expected, whatever else comes under
-//! its name.
+//! Addresses that recently sent a valid datagram, or where a member is expected, are exempt. Spoofing a member's
+//! address therefore cannot silence it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use tidegate_domain::{Millis, Mono};
 
-/// Failures that one address may bring at once, and how many more per second. A member whose keyring is wrong sends
-/// fewer, and is heard at once when it is mended.
+/// Burst of failures allowed per address, and the refill per second. A member with the wrong keyring stays below this,
+/// so it is accepted as soon as its keyring is fixed.
 pub(crate) const BURST: u32 = 64;
 pub(crate) const PER_SECOND: u32 = 32;
-/// Addresses that fail, remembered at once. Beyond them all new ones share one allowance.
+/// Maximum number of failing addresses tracked. Further addresses share one bucket.
 pub(crate) const FAILING_MAX: usize = 1024;
-/// Trusted addresses, remembered at once; the oldest makes room. Only our own configuration and holders of a key bring one in here.
+/// Maximum number of trusted addresses; the oldest is evicted. Only our configuration and key holders can add one.
 const TRUSTED_MAX: usize = 4096;
-/// So long an address is trusted after something of it opened, or after it was expected.
+/// How long an address stays trusted after a valid datagram, or after a member was expected there.
 const TRUSTED_FOR: Millis = Millis(60_000);
-/// Addresses that have been quiet are forgotten at most this often.
+/// Minimum interval between sweeps of idle addresses.
 const SWEEP: Millis = Millis(1_000);
 
-/// An allowance that fills up again.
+/// A token bucket.
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
     /// In thousandths.
@@ -34,7 +33,7 @@ impl Bucket {
         Self { tokens: Self::FULL, filled: now }
     }
     fn fill(&mut self, now: Mono) {
-        // Whole milliseconds: what is less is kept for the next time.
+        // Advance by whole milliseconds, so the remainder carries over.
         let passed = now.since(self.filled);
         let more = passed.0.saturating_mul(u64::from(PER_SECOND));
         self.tokens = self.tokens.saturating_add(more).min(Self::FULL);
@@ -42,12 +41,12 @@ impl Bucket {
     }
 }
 
-/// The memory.
+/// Token buckets and exemptions by source address.
 #[derive(Debug)]
 pub(crate) struct Flood {
     failing: BTreeMap<IpAddr, Bucket>,
     trusted: BTreeMap<IpAddr, Mono>,
-    /// For all addresses that have no room in `failing`.
+    /// Shared by addresses that do not fit in `failing`.
     others: Bucket,
     swept: Mono,
 }
@@ -57,13 +56,13 @@ impl Flood {
         Self { failing: BTreeMap::new(), trusted: BTreeMap::new(), others: Bucket::new(now), swept: now }
     }
 
-    /// Whether a datagram of `from` may cost us an attempt to open it.
+    /// Whether to attempt decrypting a datagram from `from`.
     pub(crate) fn may_try(&mut self, from: IpAddr, now: Mono) -> bool {
         if self.trusted.get(&from).is_some_and(|opened| now.since(*opened) < TRUSTED_FOR) {
             return true;
         }
         if self.failing.contains_key(&from) || self.failing.len() < FAILING_MAX {
-            // One that has never failed has its whole burst.
+            // An address that has never failed has its full burst.
             return self.failing.get_mut(&from).is_none_or(|bucket| {
                 bucket.fill(now);
                 bucket.tokens >= 1_000
@@ -73,7 +72,7 @@ impl Flood {
         self.others.tokens >= 1_000
     }
 
-    /// It did not open.
+    /// Records a failed decryption.
     pub(crate) fn failed(&mut self, from: IpAddr, now: Mono) {
         if self.failing.len() >= FAILING_MAX && now.since(self.swept) >= SWEEP {
             self.swept = now;
@@ -89,8 +88,8 @@ impl Flood {
         bucket.tokens = bucket.tokens.saturating_sub(1_000);
     }
 
-    /// A holder of a key is there: something of it did open, a member names it, or we have announced ourselves to it. Who has just started
-    /// has heard nobody yet, and must hear the answers.
+    /// Exempts an address because it sent a valid datagram, belongs to a member, or was announced to. The last case
+    /// lets a node that has just started receive replies.
     pub(crate) fn trust(&mut self, from: IpAddr, now: Mono) {
         if self.trusted.len() >= TRUSTED_MAX && !self.trusted.contains_key(&from) {
             let oldest = self.trusted.iter().min_by_key(|(_, at)| **at).map(|(ip, _)| *ip);

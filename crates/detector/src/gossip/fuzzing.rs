@@ -1,6 +1,6 @@
-//! Doors for fuzzers, and for the tests that run over the fuzzers' corpus. Behind the feature `fuzzing`: no program has it.
+//! Entry points for fuzzers and corpus tests. Only built with the `fuzzing` feature, which no program enables.
 //!
-//! Each takes any bytes, says whether they were taken, and fails by a panic alone.
+//! Each accepts arbitrary bytes, returns whether they were accepted, and panics on failure.
 
 use crate::gossip::identity::{Id, Role, WireCodec, tag_of};
 use crate::gossip::join::{Invitations, Joining, NONCE_BYTES, TOKEN_BYTES};
@@ -40,19 +40,19 @@ fn node(keyring: Keyring, name: Name) -> Node {
     Node::new(config, NOW)
 }
 
-/// Whoever has the key and speaks to the node: every content of the corpus that names its sender names this one.
+/// The key-holding peer. Every corpus entry that names a sender names this one.
 fn sender() -> Id {
     Id { name: Arc::from("fuzz"), addr: address(3), generation: START_MS + 1, role: Role::Prober, salt: 9 }
 }
 
-/// What a member says first.
+/// A member's first message.
 fn announcement(sender: &Id) -> Vec<u8> {
     let (whole, rest) = (Some((sender.clone(), START_MS + 2)), Rest::Updates(Vec::new()));
     wire::write(&Content { whole, incarnation: 0, tag: tag_of(&Said::Announce), number: 0, about: None, rest })
 }
 
-/// `data` as a datagram, and as the content of a sealed one: what a stranger and what a holder of the key could send.
-/// Whatever it is, the node goes on.
+/// Feeds `data` as a raw datagram (an unauthenticated peer) and as sealed content (a key holder). The node must keep
+/// running.
 pub fn datagram(data: &[u8]) -> bool {
     let (Ok(keyring), Ok(own), Ok(name)) = (Keyring::parse(KEY), Keyring::parse(KEY), Name::new("v1")) else {
         return false;
@@ -67,18 +67,18 @@ pub fn datagram(data: &[u8]) -> bool {
     let own = node.foca().identity().clone();
     let by_address = Id::at(own.addr);
     let greeting = announcement(&sender);
-    // To our address alone, and to our whole identity; then again by a sender that has announced itself.
+    // Send to our address and to our full identity, then again after the sender has announced itself.
     for (content, to) in [(fits, &by_address), (fits, &own), (&greeting[..], &by_address), (fits, &own)] {
         let Some(sealed) = sealer.seal(content, to.hash()) else { continue };
         let counted = |node: &Node| (node.counters().received, node.counters().dropped(DropReason::Malformed));
         let before = counted(&node);
         node.handle(Event::Datagram { from: sender.addr, bytes: &sealed }, NOW);
         let once = counted(&node);
-        // Opened, and no word of foca's against it.
+        // Decrypted, and foca did not reject it.
         taken |= content == fits && once == (before.0 + 1, before.1);
         node.handle(Event::Datagram { from: sender.addr, bytes: &sealed }, NOW);
         assert!(once.0 <= before.0 + 1 && node.counters().received == once.0, "once");
-        assert_eq!(node.counters().dropped(DropReason::Forged), forged, "what a holder of the key seals is opened");
+        assert_eq!(node.counters().dropped(DropReason::Forged), forged, "a datagram sealed with the key must decrypt");
     }
     let mut now = NOW;
     for _ in 0..8 {
@@ -86,26 +86,26 @@ pub fn datagram(data: &[u8]) -> bool {
         node.handle(Event::Tick, now);
         assert!(node.next_deadline().is_some_and(|at| at > now));
     }
-    assert!(node.members().len() <= 65, "nobody is made up but by a holder of the key");
+    assert!(node.members().len() <= 65, "only a key holder can add members");
     taken
 }
 
-/// `data` as a vantage report. What is taken is written again to bytes that mean the same.
+/// Decodes `data` as a vantage report. Accepted input must round-trip to an equal report.
 pub fn report(data: &[u8]) -> bool {
     let Ok(parsed) = decode(data) else { return false };
-    // A digest; what it means stands in the full report that it names.
+    // A digest has no body; it refers to a full report.
     let Some((states, rtt, causes)) = parsed.body.clone() else { return true };
     let own = OwnReport { revision_short: parsed.revision, own: parsed.own, states, rtt, causes };
-    // A full report in a wasteful form may be too long in ours.
+    // A report in a non-canonical encoding may be too long when re-encoded.
     let Some(again) = encode_full(parsed.vantage.as_str(), parsed.incarnation, parsed.sequence, &own) else {
         return true;
     };
-    assert_eq!(decode(&again).map(|read| read.body), Ok(parsed.body), "read, written and read again");
+    assert_eq!(decode(&again).map(|read| read.body), Ok(parsed.body), "the report must round-trip");
     true
 }
 
-/// `data` as a datagram's content, and as members. What is taken is written again to the same bytes. Taken is a whole
-/// content, or members to the end.
+/// Decodes `data` as datagram content and as a member list. Accepted input must re-encode to the same bytes. Returns
+/// true if either decoding consumes all of it.
 pub fn codec(data: &[u8]) -> bool {
     let content = wire::read(data);
     if let Ok(content) = &content {
@@ -122,27 +122,27 @@ pub fn codec(data: &[u8]) -> bool {
     content.is_ok() || !data.is_empty()
 }
 
-/// `data` as the text of a keyring.
+/// Parses `data` as a keyring.
 pub fn keyring(data: &[u8]) -> bool {
     let keyring = Keyring::parse(&String::from_utf8_lossy(data));
     if let Ok(keyring) = &keyring {
-        assert!(keyring.sealing().is_some(), "a keyring that is taken can seal");
+        assert!(keyring.sealing().is_some(), "an accepted keyring must have a sealing key");
     }
     keyring.is_ok()
 }
 
-/// `data` as a join token's text, as a request to be let in and as the answer to one. Nothing made up lets anybody in.
-/// Taken is what lets somebody in.
+/// Uses `data` as a join token, a join request and a join reply. Forged input must never be admitted. Returns true if
+/// it was admitted.
 pub fn join(data: &[u8]) -> bool {
     let Ok(name) = Name::new("v1") else { return false };
     let token = format!("tgj_{}", "07".repeat(TOKEN_BYTES));
     let Ok(own) = Joining::new(&token, &name, [1; NONCE_BYTES]) else { return false };
-    assert!(own.open(&JoinReply { sealed: data.to_vec() }).is_err(), "an answer that nobody sealed");
+    assert!(own.open(&JoinReply { sealed: data.to_vec() }).is_err(), "a forged reply must be rejected");
     let mut open = Invitations::default();
     assert!(open.invite(name.clone(), Millis(60_000), [7; TOKEN_BYTES], NOW).is_ok());
     if let Ok(asked) = JoinRequest::decode(data) {
         let let_in = open.redeem(&asked, KEY, NOW).is_ok();
-        assert_eq!(let_in, asked == own.request(), "no proof, no keyring");
+        assert_eq!(let_in, asked == own.request(), "the keyring requires a valid proof");
         if let_in {
             return true;
         }

@@ -1,7 +1,7 @@
-//! What a member is called on the wire, and the byte form of foca's headers and updates.
+//! Member identities, their hashes, and the codec for foca's headers and updates.
 //!
-//! Owns the codec and the hash by which a member is named where its whole identity is known. What goes to the wire is the
-//! shorter form of [`crate::gossip::wire`]: of the codec here only an identity's bytes go there, the rest stays within the process. Refuses any text that ends early, has a tag it does not know, or says a number in more bytes than it needs.
+//! Only the identity encoding reaches the network; the rest stays in the process and is converted to the compact form
+//! in [`crate::gossip::wire`]. Decoding rejects truncated input, unknown tags and non-minimal integers.
 
 use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Identity, Member, Message, State};
@@ -9,12 +9,12 @@ use ring::digest::{Context, SHA256};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-/// What a member does besides gossiping.
+/// A member's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// Probes targets and publishes reports.
     Prober,
-    /// Only listens: a server.
+    /// A server, which only receives reports.
     Observer,
 }
 
@@ -26,18 +26,17 @@ pub(crate) struct Id {
     /// Start of the process in milliseconds since 1970, plus one per renewal.
     pub(crate) generation: u64,
     pub(crate) role: Role,
-    /// Drawn at the start of the process. With it two starts are two identities, even where a clock was set back and
-    /// both have one generation.
+    /// Random per process. Distinguishes two starts that have the same generation because the clock was set back.
     pub(crate) salt: u32,
 }
 
 impl Id {
-    /// A stand-in by which to announce to an address whose member is not known yet.
+    /// A placeholder identity for announcing to an address whose member is not yet known.
     pub(crate) fn at(addr: SocketAddr) -> Self {
         Self { name: Arc::from(""), addr, generation: 0, role: Role::Observer, salt: 0 }
     }
 
-    /// Names this identity among all: the first eight bytes of a hash of its bytes.
+    /// The first eight bytes of the SHA-256 of the encoded identity.
     pub(crate) fn hash(&self) -> u64 {
         let mut bytes = Vec::with_capacity(96);
         put_id(&mut bytes, self);
@@ -61,17 +60,17 @@ impl Identity for Id {
     }
 }
 
-/// A process may take so many new identities in its life, each numbered by one more.
+/// Generations reserved for each process; every renewal uses one.
 const RENEWALS: u64 = 100_000;
 
-/// Numbers the next start of a process: by the wall clock, milliseconds since 1970, but above all that its `last` start may have
-/// used, where the clock was set back or the process starts again at once. To be kept until the next start.
+/// Returns the generation for a new process: the wall clock in milliseconds since 1970, but above any generation the
+/// `last` start may have used, in case of a clock step or a quick restart. The caller persists it for the next start.
 #[must_use]
 pub fn next_start(last: Option<u64>, wall_ms: u64) -> u64 {
     wall_ms.max(last.map_or(0, |last| last.saturating_add(RENEWALS)))
 }
 
-/// Why bytes are no message.
+/// An encoding or decoding failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CodecError {
     #[error("the message ends early")]
@@ -87,16 +86,16 @@ impl From<bytes::TryGetError> for CodecError {
     }
 }
 
-/// The byte form. Numbers are big-endian.
+/// The codec given to foca. Numbers are big-endian.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WireCodec;
 
-/// Flags in the byte that begins an identity, above the length of the name.
+/// Flags in an identity's first byte, above the name length.
 const V6: u8 = 0x40;
 const OBSERVER: u8 = 0x80;
 const NAME_MAX: u8 = 63;
 
-/// Least significant first, seven bits a byte, the top bit where more follows.
+/// Writes an unsigned LEB128 varint.
 pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number > 0x7f {
         out.push(0x80 | (number & 0x7f) as u8);
@@ -110,7 +109,7 @@ pub(crate) fn get_number(buf: &mut impl Buf) -> Result<u64, CodecError> {
     for shift in (0..64).step_by(7) {
         let byte = buf.try_get_u8()?;
         let bits = u64::from(byte & 0x7f);
-        // A number has one form: no bit falls out above, and its last byte says something.
+        // Reject non-canonical encodings: overflow or a trailing zero byte.
         if (bits << shift) >> shift != bits || (byte == 0 && shift > 0) {
             return Err(CodecError::Tag);
         }
@@ -123,7 +122,7 @@ pub(crate) fn get_number(buf: &mut impl Buf) -> Result<u64, CodecError> {
 }
 
 pub(crate) fn put_id(out: &mut Vec<u8>, id: &Id) {
-    // Names are checked to 63 bytes where they enter.
+    // Names are limited to 63 bytes on input.
     let length = u8::try_from(id.name.len()).unwrap_or(NAME_MAX).min(NAME_MAX);
     let role = if id.role == Role::Observer { OBSERVER } else { 0 };
     out.push(length | role | if id.addr.is_ipv6() { V6 } else { 0 });
@@ -153,7 +152,7 @@ pub(crate) fn get_id(buf: &mut impl Buf) -> Result<Id, CodecError> {
     };
     let addr = SocketAddr::new(ip, buf.try_get_u16()?);
     if first & !V6 == 0 {
-        // Only a stand-in has no name, and it is called an observer.
+        // Only a placeholder has no name, and it is always an observer.
         return Err(CodecError::Tag);
     }
     let generation = get_number(buf)?;
@@ -174,7 +173,7 @@ fn put_all(mut to: impl BufMut, bytes: &[u8]) -> Result<(), CodecError> {
     Ok(())
 }
 
-/// A message's tag: less than 16, so that a byte has room for flags beside it.
+/// A message's tag. Below 16, so it shares a byte with flags.
 pub(crate) fn tag_of(message: &Message<Id>) -> u8 {
     match message {
         Message::Ping(_) => 0,
@@ -190,12 +189,12 @@ pub(crate) fn tag_of(message: &Message<Id>) -> u8 {
         Message::TurnUndead => LAST_TAG,
     }
 }
-/// From here on messages say nothing beside their tag.
+/// Messages with this tag or higher have no fields.
 pub(crate) const FIRST_PLAIN: u8 = 6;
 pub(crate) const BROADCAST: u8 = 9;
 pub(crate) const LAST_TAG: u8 = 10;
 
-/// A probe's number, and of whom a message tells.
+/// A message's probe number and the member it refers to, if any.
 pub(crate) fn parts_of(message: &Message<Id>) -> (Option<u8>, Option<&Id>) {
     match message {
         Message::Ping(n) | Message::Ack(n) => (Some(*n), None),
@@ -207,7 +206,7 @@ pub(crate) fn parts_of(message: &Message<Id>) -> (Option<u8>, Option<&Id>) {
     }
 }
 
-/// The message of these parts; a part that it does not have is not looked at.
+/// Builds a message from its parts, ignoring those it does not use.
 pub(crate) fn message_of(tag: u8, number: u8, who: Option<Id>) -> Result<Message<Id>, CodecError> {
     let who = || who.ok_or(CodecError::Short);
     Ok(match tag {

@@ -1,10 +1,9 @@
-//! Join tokens: how a new prober comes by the keyring though nobody copies keys by hand.
+//! Single-use join tokens, with which a new prober fetches the keyring.
 //!
-//! Owns the token's form, the proof that one has it, the sealing of the keyring that is handed over, and which tokens are
-//! open. A token is 8 bytes of name and 32 of secret; keys for proof and seal come from the secret by HKDF-SHA256 (RFC
-//! 5869), the proof is an HMAC (RFC 2104), the seal ChaCha20-Poly1305 (RFC 8439) under a key of this one request. Neither
-//! the token nor the keyring crosses the network in the clear, whatever carries it. Refuses clocks, sockets and chance:
-//! they are handed in. Open tokens are kept in memory alone.
+//! A token is an 8-byte ID and a 32-byte secret. Keys are derived from the secret with HKDF-SHA256 (RFC 5869). The
+//! request carries an HMAC proof (RFC 2104), and the reply is sealed with ChaCha20-Poly1305 (RFC 8439) under a
+//! per-request key, so neither the secret nor the keyring is sent in the clear on any transport. The caller supplies
+//! time and randomness. Outstanding tokens are held in memory only.
 
 use crate::gossip::keyring::{Keyring, KeyringError, hex, hex_of};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -14,13 +13,13 @@ use std::fmt;
 use tidegate_domain::{Millis, Mono, Name};
 use tidegate_proto::v1::{JoinReply, JoinRequest};
 
-/// Random bytes that make a token.
+/// Length of a token in random bytes.
 pub const TOKEN_BYTES: usize = ID + SECRET;
-/// Random bytes of a request.
+/// Length of a request's nonce.
 pub const NONCE_BYTES: usize = 16;
-/// Tokens open at once.
+/// Maximum number of outstanding tokens.
 const OPEN_MAX: usize = 256;
-/// A token that nobody uses ends after so long at the latest.
+/// Maximum lifetime of a token.
 pub const LASTS_MAX: Millis = Millis(24 * 3_600_000);
 
 const ID: usize = 8;
@@ -28,49 +27,49 @@ const SECRET: usize = 32;
 const PREFIX: &str = "tgj_";
 const SALT: &[u8] = b"tidegate join 1";
 
-/// Why a token was not given.
+/// Failure to issue a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InviteError {
-    /// As many as can be are open.
-    #[error("{OPEN_MAX} join tokens are open; they end by themselves within a day")]
+    /// Too many tokens are outstanding.
+    #[error("{OPEN_MAX} join tokens are outstanding; they expire within a day")]
     TooMany,
-    /// It would be open for too long, or for no time.
-    #[error("a join token is open for at least a second and at most {LASTS_MAX}")]
+    /// The lifetime is out of range.
+    #[error("a join token's lifetime must be at least a second and at most {LASTS_MAX}")]
     Lasts,
 }
 
-/// Why nothing was handed over. The token, if there is one, is as it was before.
+/// Reason a join request was rejected. The token, if any, is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JoinRefusal {
-    /// No token of this name is open here.
-    #[error("the join token is unknown to this server, has ended, or the server was started anew: ask for another one")]
+    /// No such token is outstanding on this server.
+    #[error("the join token is unknown to this server, has expired, or the server restarted: create a new one")]
     Unknown,
     /// Another prober has used it.
-    #[error("the join token was used already: if this prober did not, somebody else has it; change the gossip's keys")]
+    #[error("the join token was used already: if not by this prober, it has leaked; rotate the gossip keys")]
     Used,
-    /// Whoever asks does not have the secret, or asks for another vantage than the token is for.
-    #[error("the join token does not prove vantage `{vantage}`: it is cut short, or was given for another one")]
+    /// The proof is wrong, or the token was issued for another vantage.
+    #[error("the join token is not valid for vantage `{vantage}`: it is truncated or was issued for another vantage")]
     Proof {
-        /// Who it says it is.
+        /// The vantage named in the request.
         vantage: String,
     },
 }
 
-/// Why a token or an answer is of no use to the prober.
+/// A join failure on the prober's side.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// Not a token.
-    #[error("this is no join token: `{PREFIX}` and {} hexadecimal digits are expected", 2 * TOKEN_BYTES)]
+    #[error("invalid join token: expected `{PREFIX}` and {} hexadecimal digits", 2 * TOKEN_BYTES)]
     Form,
-    /// The answer does not open.
-    #[error("the server's answer does not open: it does not come from the server that gave the token")]
+    /// The reply cannot be decrypted.
+    #[error("cannot decrypt the reply: it is not from the server that issued the token")]
     Forged,
-    /// What was handed over is no keyring.
-    #[error("the server handed over no keyring: {0}")]
+    /// The reply does not contain a valid keyring.
+    #[error("the server sent an invalid keyring: {0}")]
     Keyring(#[from] KeyringError),
 }
 
-/// What both sides make of a secret.
+/// Keys that both sides derive from a token's secret.
 struct Secret {
     prove: hmac::Key,
     seal: hkdf::Prk,
@@ -82,7 +81,7 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// None: the library refuses, which it does for no input of these lengths.
+    /// Returns `None` if key derivation fails, which cannot happen for these lengths.
     fn of(secret: &[u8]) -> Option<Self> {
         let prk = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(secret);
         let prove = hmac::Key::from(prk.expand(&[b"prove"], hmac::HMAC_SHA256).ok()?);
@@ -93,7 +92,7 @@ impl Secret {
         [id, nonce, vantage.as_bytes()].concat()
     }
 
-    /// The key of one request: used once, so that its nonce may be constant.
+    /// Derives the key for one request. It is used once, so a constant nonce is safe.
     fn sealing(&self, nonce: &[u8]) -> Option<LessSafeKey> {
         let info = [b"seal".as_slice(), nonce];
         let key: UnboundKey = self.seal.expand(&info, &CHACHA20_POLY1305).ok()?.into();
@@ -110,20 +109,20 @@ struct Open {
     vantage: Name,
     until: Mono,
     secret: Secret,
-    /// The nonce of the request that it was used for, and the answer: one that was lost is given again, to the same request
-    /// alone. Kept, not sealed anew: the keyring may be another by then, and a nonce is for one text.
+    /// The nonce of the request that redeemed the token, and the reply, for retries of that request. The reply is
+    /// cached because the keyring may have changed, and a nonce must never seal two plaintexts.
     used: Option<(Vec<u8>, JoinReply)>,
 }
 
-/// The tokens that a server has given and that may still be used.
+/// The unexpired tokens that a server has issued.
 #[derive(Debug, Default)]
 pub struct Invitations(BTreeMap<Vec<u8>, Open>);
 
 impl Invitations {
-    /// A token for one vantage, to be shown once; `random` makes it and must be unguessable.
+    /// Issues a token for one vantage, to be shown once. `random` must be unguessable.
     ///
     /// # Errors
-    /// When too many are open or it would be open for too long. Nothing changed.
+    /// If too many tokens are outstanding or the lifetime is out of range. Nothing changes.
     pub fn invite(
         &mut self,
         vantage: Name,
@@ -144,10 +143,10 @@ impl Invitations {
         Ok(format!("{PREFIX}{}", hex_of(&random)))
     }
 
-    /// Hands `keyring` (its text) to whoever proves a token, once. A wrong proof uses nothing up.
+    /// Redeems a token once and returns the sealed `keyring` text. A wrong proof does not consume the token.
     ///
     /// # Errors
-    /// Why it is not handed over.
+    /// If the token is unknown or used, or the proof is wrong.
     pub fn redeem(&mut self, asked: &JoinRequest, keyring: &str, now: Mono) -> Result<(Name, JoinReply), JoinRefusal> {
         let JoinRequest { token, vantage, nonce, proof } = asked;
         let open = self.0.get_mut(token).filter(|open| open.until > now).ok_or(JoinRefusal::Unknown)?;
@@ -171,7 +170,7 @@ impl Invitations {
     }
 }
 
-/// A prober that asks to be let in. It may ask again with the same request when an answer is lost.
+/// The prober's side of a join. The same request may be retried if the reply is lost.
 #[derive(Debug)]
 pub struct Joining {
     secret: Secret,
@@ -179,10 +178,10 @@ pub struct Joining {
 }
 
 impl Joining {
-    /// `token` as a person was given it; `nonce` is random.
+    /// Prepares a request from the operator's `token` and a random `nonce`.
     ///
     /// # Errors
-    /// When it is no token.
+    /// If the token is malformed.
     pub fn new(token: &str, vantage: &Name, nonce: [u8; NONCE_BYTES]) -> Result<Self, JoinError> {
         let digits = token.trim().strip_prefix(PREFIX).ok_or(JoinError::Form)?;
         let bytes: [u8; TOKEN_BYTES] = hex(digits).ok_or(JoinError::Form)?;
@@ -198,16 +197,16 @@ impl Joining {
         Ok(Self { secret, request })
     }
 
-    /// What to send.
+    /// The request to send.
     #[must_use]
     pub fn request(&self) -> JoinRequest {
         self.request.clone()
     }
 
-    /// The keyring's text out of the answer; it has been read as a keyring.
+    /// Decrypts the reply and returns the validated keyring text.
     ///
     /// # Errors
-    /// When the answer is not of the server that gave the token, or holds no keyring.
+    /// If the reply is not from the issuing server or holds no valid keyring.
     pub fn open(&self, reply: &JoinReply) -> Result<String, JoinError> {
         let mut sealed = reply.sealed.clone();
         let key = self.secret.sealing(&self.request.nonce).ok_or(JoinError::Forged)?;

@@ -1,7 +1,6 @@
-//! The shared keys, and the file in which they stand.
+//! The shared keys and their file: parsing, permission checks and change detection.
 //!
-//! Owns what a keyring file may look like and who may read it, and notices that it has changed. Refuses a file
-//! that others may read.
+//! A file that group or others can read is rejected.
 
 use ring::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 use ring::digest::{SHA256, digest};
@@ -11,17 +10,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use tidegate_process::secret::{self, SecretError};
 
-/// Keys in one ring. A rotation needs two.
+/// Maximum keys in a ring. A rotation needs two.
 const KEYS_MAX: usize = 8;
 
-/// Why a keyring was refused. Nothing changed; a retry helps only after the file is mended.
+/// Reason a keyring was rejected. Nothing changed; fix the file before retrying.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyringError {
-    /// No key in it.
+    /// The keyring has no key.
     #[error("the keyring holds no key; write one line of 64 hexadecimal digits (32 random bytes)")]
     Empty,
-    /// A line is no key.
-    #[error("line {line} of the keyring is no key: 64 hexadecimal digits are expected")]
+    /// A line is not a valid key.
+    #[error("line {line} of the keyring is not a key: expected 64 hexadecimal digits")]
     Line {
         /// Counted from 1.
         line: usize,
@@ -32,7 +31,7 @@ pub enum KeyringError {
         /// The limit.
         max: usize,
     },
-    /// Two keys share their short id, or a key stands there twice.
+    /// A key is duplicated, or two keys have the same short ID.
     #[error("line {line} of the keyring repeats a key")]
     Repeated {
         /// Counted from 1.
@@ -51,13 +50,13 @@ pub enum KeyringError {
     Io {
         /// The file.
         path: String,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
 }
 
-/// Shared keys. The first seals, all open: to rotate, append the new key everywhere, then move it to the
-/// front everywhere, then take the old one away.
+/// Shared keys. The first encrypts; all can decrypt. To rotate, append the new key everywhere, then move it to the
+/// front everywhere, then remove the old one.
 pub struct Keyring {
     keys: Vec<(u32, LessSafeKey)>,
 }
@@ -67,7 +66,7 @@ impl fmt::Debug for Keyring {
     }
 }
 
-/// So many bytes out of twice as many hexadecimal digits.
+/// Decodes exactly `N` bytes of hexadecimal.
 pub(crate) fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let mut key = [0_u8; N];
     if text.len() != 2 * N || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
@@ -79,16 +78,16 @@ pub(crate) fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     Some(key)
 }
 
-/// Lower-case digits.
+/// Encodes as lower-case hexadecimal.
 pub(crate) fn hex_of(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 impl Keyring {
-    /// Takes the text of a keyring: one key of 64 hexadecimal digits per line; `#` starts a comment.
+    /// Parses a keyring: one key of 64 hexadecimal digits per line; `#` starts a comment.
     ///
     /// # Errors
-    /// When a line is no key, a key repeats, or there are none or over eight.
+    /// If a line is not a key, a key repeats, or there are none or more than eight.
     pub fn parse(text: &str) -> Result<Self, KeyringError> {
         let mut keys: Vec<(u32, LessSafeKey)> = Vec::new();
         for (at, line) in text.lines().enumerate() {
@@ -128,8 +127,8 @@ fn key_of(bytes: &[u8; 32]) -> Option<(u32, LessSafeKey)> {
     Some((id, LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, bytes).ok()?)))
 }
 
-/// What tells one state of a file from the next: whichever way it was changed or exchanged, one of these differs. Some
-/// kernels' clock for files stands still for milliseconds: a mode that is mended at once shows by itself.
+/// File metadata that changes however the file is edited or replaced. The mode is included because some kernels' file
+/// timestamps are too coarse to show an immediate `chmod`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     inode: u64,
@@ -148,7 +147,7 @@ impl Stamp {
 #[derive(Debug)]
 pub struct KeyFile {
     path: PathBuf,
-    /// None: it was not there.
+    /// `None` if the file did not exist.
     seen: Option<Stamp>,
 }
 
@@ -156,13 +155,13 @@ impl KeyFile {
     /// Reads the file for the first time.
     ///
     /// # Errors
-    /// When it cannot be read, has a mode with group or other bits, or is no keyring.
+    /// If it is unreadable, has group or other permission bits, or is not a valid keyring.
     pub fn open(path: &Path) -> Result<(Self, Keyring), KeyringError> {
         let (seen, read) = read(path);
         Ok((Self { path: path.to_owned(), seen }, read?))
     }
 
-    /// The file's text, whole and read as a keyring, for whoever may have it.
+    /// Returns the file's validated text, to send to a joining prober.
     ///
     /// # Errors
     /// As [`KeyFile::open`].
@@ -172,17 +171,17 @@ impl KeyFile {
         Keyring::parse(&text).map(|_| text)
     }
 
-    /// Where it is.
+    /// The file's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Reads it again when it has changed since the last look; none when it has not. A state of the file is told
-    /// once, good or bad. Waits for the disk.
+    /// Rereads the file if it has changed, otherwise returns `None`. Each version is reported once, valid or not.
+    /// Blocks on disk I/O.
     ///
     /// # Errors
-    /// As [`KeyFile::open`]; the keys that are in use are not touched.
+    /// As [`KeyFile::open`]. The keys in use are unaffected.
     pub fn look(&mut self) -> Option<Result<Keyring, KeyringError>> {
         let now = std::fs::metadata(&self.path).ok().map(|metadata| Stamp::of(&metadata));
         if now == self.seen {

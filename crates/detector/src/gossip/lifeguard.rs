@@ -1,9 +1,8 @@
-//! What a suspicion owes to doubt, outside of foca (Lifeguard, arXiv 1707.00788): doubt of oneself, and one direct
-//! question before a member is called down.
+//! Lifeguard extensions to foca (arXiv 1707.00788): local health awareness, and a direct TCP check before a member is
+//! declared down.
 //!
-//! Owns the suspicions that our own probes have raised, and for how long each is still held back. Refuses to hold one
-//! without end. INVARIANT: a suspicion that stands reaches foca at most eight steps (4 s) after its own time, whatever is
-//! answered or not. Held by `tests::lifeguard`.
+//! INVARIANT: an unrefuted suspicion reaches foca at most eight steps (4 s) after its own timeout, whatever the checks
+//! return. Tested by `tests::lifeguard`.
 
 use crate::gossip::identity::Id;
 use foca::Timer;
@@ -11,53 +10,53 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use tidegate_domain::{Millis, Mono};
 
-/// A question must be answered within this. It is asked that long before the suspicion ends, so that the death of a
-/// machine that answers nothing any more costs no time.
+/// Timeout of a direct check. The check starts this long before the suspicion expires, so it does not delay detecting a
+/// dead host.
 pub(crate) const CONFIRM_WITHIN: Millis = Millis(500);
-/// A question opens a connection at each of these times after it was asked, until one is answered. A lost SYN is sent again
-/// only after a second (tcp(7)), when nobody waits any more; and a bad time of the way, of 150 ms, must not take them all.
+/// Offsets at which a direct check opens a connection, until one succeeds. A lost SYN is only retransmitted after a
+/// second (tcp(7)), which is too late, and a 150 ms loss burst must not hit every attempt.
 pub const QUESTION_TRIES: [Millis; 3] = [Millis(0), Millis(150), Millis(300)];
-/// A suspicion is held back in steps of this length; in each the question is asked anew.
+/// A suspicion is extended in steps of this length, with a new direct check in each.
 const STEP: Millis = CONFIRM_WITHIN;
-/// So many for our own doubt: a suspicion of 2 s is at most doubled by it.
+/// Maximum extensions for poor local health. They at most double a 2 s suspicion.
 const DOUBT_STEPS: u8 = 4;
-/// So many while the member is reached directly: it has one more suspicion's time to say so by gossip.
+/// Maximum extensions while the member is reachable over TCP. They give it one more suspicion period to refute.
 const REACHED_STEPS: u8 = 4;
-/// The most that a suspicion is ever held back.
+/// Maximum total extension of a suspicion.
 #[cfg(test)]
 pub(crate) const HELD_MAX: Millis = Millis(STEP.0 * (DOUBT_STEPS + REACHED_STEPS) as u64);
 
-/// After a stall this long: two probes, so that the answers that wait in the socket have been read.
+/// How long local health stays poor after a stall: two probes, enough to read the replies queued in the socket.
 const LATE_DOUBT: Millis = Millis(1_000);
-/// Probes that are looked at, and how many of them must have failed.
+/// Number of recent probes considered, and how many must have failed.
 const PROBES: usize = 3;
 const PROBES_FAILED: usize = 2;
-/// A probe says something of us for this long: three probe periods and a half, or as many times what it took itself.
+/// How long a probe counts towards local health: 3.5 probe periods, or 3.5 times its own duration if longer.
 const PROBE_FRESH: Millis = Millis(1_750);
 
-/// Whether our own loop and our own path are well.
+/// Health of this node's own event loop and network path.
 #[derive(Debug, Default)]
 pub(crate) struct LocalHealth {
     late_until: Option<Mono>,
-    /// The newest probes: until when they say something, and who did not answer.
+    /// The latest probes: when each expires, and the member that did not answer, if any.
     probes: [Option<(Mono, Option<SocketAddr>)>; PROBES],
 }
 
 impl LocalHealth {
-    /// Our loop was late.
+    /// Records that the event loop ran late.
     pub(crate) fn late(&mut self, now: Mono) {
         self.late_until = Some(now + LATE_DOUBT);
     }
 
-    /// A probe ended that took so long; `failed` did not answer it, neither directly nor through others.
+    /// Records a finished probe. `failed` is the member that answered neither directly nor indirectly.
     pub(crate) fn probed(&mut self, failed: Option<SocketAddr>, took: Millis, now: Mono) {
         let fresh = PROBE_FRESH.max(Millis(took.0 * 7 / 2));
         self.probes.rotate_right(1);
         self.probes[0] = Some((now + fresh, failed));
     }
 
-    /// Whether it is rather we than the others. One dead member, probed again and again in a small fleet, is no
-    /// reason: the unanswered probes must have gone to different members.
+    /// Whether the problem is probably local. The failed probes must have gone to different members, so one dead member
+    /// in a small fleet does not count.
     pub(crate) fn doubts(&self, now: Mono) -> bool {
         if self.late_until.is_some_and(|until| now < until) {
             return true;
@@ -70,7 +69,7 @@ impl LocalHealth {
     }
 }
 
-/// Names a suspicion: this state of this start of a member.
+/// Identifies a suspicion by the member's address, generation and incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Accused {
     pub(crate) addr: SocketAddr,
@@ -82,7 +81,7 @@ pub(crate) struct Accused {
 enum Answer {
     Awaited(u64),
     Reached,
-    /// Refused, or never asked: no reason to wait.
+    /// The check failed or never started, so there is no reason to wait.
     None,
 }
 
@@ -94,20 +93,20 @@ struct Suspicion {
     reached_steps: u8,
 }
 
-/// What becomes of a suspicion whose time is over.
+/// Outcome when a suspicion's timer fires.
 #[derive(Debug)]
 pub(crate) enum Ended {
-    /// It waits because we doubt ourselves; ask the member again now.
+    /// Extended because local health is poor. Check the member again now.
     InDoubt(Millis),
-    /// It waits because the member was reached directly; ask it again now.
+    /// Extended because the member is reachable over TCP. Check it again now.
     Reached(Millis),
-    /// It stands: foca gets its timer. Where the member was `reached` to the last it stands all the same.
+    /// Expired: foca gets its timer, even if the member was `reached` until the end.
     Stands { timer: Timer<Id>, reached: bool },
-    /// It is not known (any more).
+    /// No such suspicion is pending.
     Unknown,
 }
 
-/// The suspicions that wait for their end, one per accused.
+/// Pending suspicions, one per suspect.
 #[derive(Debug, Default)]
 pub(crate) struct Suspicions {
     waiting: BTreeMap<Accused, Suspicion>,
@@ -115,8 +114,8 @@ pub(crate) struct Suspicions {
 }
 
 impl Suspicions {
-    /// Takes foca's timer; true when the suspicion is new. Further failed probes of the same accused neither shorten
-    /// nor prolong it, but their timer is the one that foca will still know.
+    /// Stores foca's timer and returns true if the suspicion is new. Further failed probes do not move the deadline,
+    /// but replace the timer, since foca only recognises the latest.
     pub(crate) fn raise(&mut self, accused: Accused, timer: Timer<Id>) -> bool {
         if let Some(known) = self.waiting.get_mut(&accused) {
             known.timer = timer;
@@ -127,7 +126,7 @@ impl Suspicions {
         true
     }
 
-    /// The number of the question that is to be asked about `accused` now; an earlier one is void.
+    /// Starts a direct check of `accused` and returns its number. Any earlier check is superseded.
     pub(crate) fn ask(&mut self, accused: &Accused) -> Option<u64> {
         let suspicion = self.waiting.get_mut(accused)?;
         self.asked += 1;
@@ -135,7 +134,7 @@ impl Suspicions {
         Some(self.asked)
     }
 
-    /// Takes an answer. One that comes after its suspicion's end, or to a question that is void, is nothing.
+    /// Records a check's result. Results for ended suspicions or superseded checks are ignored.
     pub(crate) fn answered(&mut self, number: u64, reached: bool) {
         let awaited = self.waiting.values_mut().find(|s| s.answer == Answer::Awaited(number));
         if let Some(suspicion) = awaited {
@@ -143,12 +142,12 @@ impl Suspicions {
         }
     }
 
-    /// The accused has answered after all, or is down or gone already.
+    /// Removes a suspicion because the member answered or is already down or gone.
     pub(crate) fn drop(&mut self, accused: &Accused) {
         self.waiting.remove(accused);
     }
 
-    /// Its time is over.
+    /// Handles a suspicion's timeout.
     pub(crate) fn end(&mut self, accused: &Accused, doubting: bool) -> Ended {
         let Some(suspicion) = self.waiting.get_mut(accused) else { return Ended::Unknown };
         if doubting && suspicion.doubt_steps < DOUBT_STEPS {

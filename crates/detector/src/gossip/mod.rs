@@ -1,9 +1,7 @@
-//! Who of the probers and servers is there, and what every vantage sees: SWIM membership with sealed datagrams.
+//! SWIM membership for probers and servers over encrypted datagrams, and delivery of vantage reports.
 //!
-//! Owns the driver of foca (one timer queue, the work-around it owes), the sealing of datagrams, the keyring,
-//! the replay guard and the vantage reports. Refuses to judge: `MemberDown` is a fact about the path to a
-//! member, never about a target, and no verdict is made here. The machine is [`Node`]; [`shell`] gives it a
-//! socket and a clock.
+//! Wraps foca and adds encryption, key rotation and replay protection. No verdict is made here: `MemberDown` describes
+//! the path to a member, never a target. [`Node`] is the state machine; [`shell`] gives it a socket and a clock.
 
 mod acquaintance;
 mod counters;

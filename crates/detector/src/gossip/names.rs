@@ -1,23 +1,23 @@
-//! Whose hash is whose, and who has been there for so long that everybody has heard of him.
+//! Maps hashes to identities, and tracks which members are old enough to be known to everyone.
 //!
-//! Owns that memory. Refuses nobody: what it does not know is looked for among foca's members.
+//! A cache miss falls back to foca's member list.
 
 use crate::gossip::identity::Id;
 use std::collections::BTreeMap;
 use tidegate_domain::{Millis, Mono};
 
-/// After so long all others have heard of a member: fifteen sendings of it by everybody take two seconds.
+/// Time after which every node knows a new member. Fifteen retransmissions by each node take two seconds.
 const SPREAD: Millis = Millis(10_000);
-/// And a newcomer has heard of all members after so long for each of them.
+/// Time per member for a new node to learn the whole membership.
 const HEARD_OF_EACH: Millis = Millis(600);
-/// Names remembered at once. Beyond them all are forgotten, and are learned anew as they are needed.
+/// Capacity of the cache. When full it is cleared and refilled on demand.
 const NAMES_MAX: usize = 8_192;
 
 #[derive(Debug, Default)]
 pub(crate) struct Names(BTreeMap<u64, (Id, Mono)>);
 
 impl Names {
-    /// Whom this hash names. `among` looks for it among foca's members.
+    /// Resolves a hash. `among` searches foca's members.
     pub(crate) fn find(&mut self, hash: u64, among: &dyn Fn(u64) -> Option<Id>, now: Mono) -> Option<Id> {
         if let Some((id, _)) = self.0.get(&hash) {
             return Some(id.clone());
@@ -27,7 +27,7 @@ impl Names {
         Some(id)
     }
 
-    /// This member is there.
+    /// Records a live member.
     pub(crate) fn is_up(&mut self, id: &Id, now: Mono) {
         let hash = id.hash();
         if !self.0.contains_key(&hash) {
@@ -35,12 +35,12 @@ impl Names {
         }
     }
 
-    /// This identity is over: its member has another one.
+    /// Removes an identity that has been superseded.
     pub(crate) fn is_over(&mut self, id: &Id) {
         self.0.remove(&id.hash());
     }
 
-    /// The hash of `id` where all others know whom it names.
+    /// Returns the hash of `id` if every other node can resolve it.
     pub(crate) fn short(&mut self, id: &Id, now: Mono) -> Option<u64> {
         let hash = id.hash();
         match self.0.get(&hash) {
@@ -52,8 +52,8 @@ impl Names {
         }
     }
 
-    /// Whether the member of this hash has been there for so long that it has heard of all others: it is fed sixty of
-    /// them at once, and is pinged by the rest in turn.
+    /// Whether this member has been up long enough to know all others. It receives sixty on joining, and the rest ping
+    /// it in turn.
     pub(crate) fn knows_all(&self, hash: u64, now: Mono) -> bool {
         let all = u64::try_from(self.0.len()).unwrap_or(u64::MAX);
         let heard_of_all = Millis(HEARD_OF_EACH.0.saturating_mul(all)).max(SPREAD);

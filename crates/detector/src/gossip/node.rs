@@ -1,9 +1,9 @@
-//! The machine: events in, effects out, one ordered queue of timers. No socket, no clock, no randomness but
-//! what it was given.
+//! The gossip state machine: events in, effects out, one ordered timer queue. It does no I/O, and the caller supplies
+//! time and randomness.
 //!
-//! Owns foca and what its driver owes: timers in order and none dropped (but a refuted suspicion's, see
-//! [`Node::suspicion_ends`], a gossip's turn waits while there is nothing to say, and a probe as long as the way to its
-//! member is), the way back from zero members, sealing, and the pace of the node's own reports.
+//! Timers reach foca in order, with three exceptions: a refuted suspicion's timer is dropped (see
+//! [`Node::suspicion_ends`]), the gossip timer pauses while there are no updates, and probe timers scale with the
+//! member's round-trip time. The node also rejoins after losing all members, seals datagrams and paces its own reports.
 
 use crate::gossip::counters::Counters;
 use crate::gossip::flood::Flood;
@@ -30,17 +30,17 @@ const SEEDS_MAX: usize = 256;
 const SEEDS_EVERY: Millis = Millis(5_000);
 const SEEDS_EVERY_ALONE: Millis = Millis(1_000);
 const STEADY_EVERY: Millis = Millis(1_000);
-/// A digest may only confirm what the prober itself said this lately.
+/// A digest is only sent if the prober confirmed its report within this time.
 const CONFIRMED_WITHIN: Millis = Millis(2_000);
-/// A full report is said anew so often though nothing asks for it, for a server that lost all that were.
+/// Interval between unprompted full reports, for a server that missed all earlier ones.
 const FULL_EVERY: Millis = Millis(10_000);
-/// Least time between two reports of our own.
+/// Minimum interval between our own reports.
 const PACE: Millis = Millis(50);
-/// A changed report is said in full so many times more, a second apart: a lost one would leave its digests unread.
+/// Extra full copies of a changed report, sent a second apart. Without one, later digests cannot be resolved.
 const SAID_AGAIN: u8 = 2;
 const LATE: Millis = Millis(150);
 
-/// What foca wants, collected during one call.
+/// foca's output, collected during one call.
 #[derive(Debug, Default)]
 pub(crate) struct Wants {
     pub(crate) sends: Vec<(SocketAddr, Vec<u8>)>,
@@ -62,23 +62,23 @@ impl Runtime<Id> for Wants {
 #[derive(Debug)]
 enum Due {
     Foca(Timer<Id>),
-    /// The probe of this serial has waited long enough for a direct answer.
+    /// The direct timeout of the probe with this serial has passed.
     AskOthers(u64),
-    /// Its period is over, or its time.
+    /// The probe's period or deadline has passed.
     ProbeOver(u64),
-    /// A suspect is asked directly before its suspicion ends.
+    /// Check a suspect directly before its suspicion expires.
     Ask(Accused),
-    /// A suspicion's time is over.
+    /// A suspicion has timed out.
     SuspicionEnds(Accused),
-    /// Announce to seeds that are no members.
+    /// Announce to seeds that are not members.
     Seeds,
-    /// Say again, in full or as a digest, what stands.
+    /// Repeat the current report, in full or as a digest.
     Steady,
-    /// A changed report of our own waits for its pace.
+    /// Send a changed report that was delayed by pacing.
     Flush,
 }
 
-/// The node's own report and what of it has been said.
+/// The node's own report and how much of it has been sent.
 #[derive(Debug, Default)]
 struct Own {
     current: Option<OwnReport>,
@@ -86,29 +86,29 @@ struct Own {
     sequence: u64,
     /// Sequence, hash and time of the last full report.
     full: Option<(u64, u64, Mono)>,
-    /// The causes in it.
+    /// The causes in the last full report.
     said_causes: Vec<(u32, Cause)>,
     said_own: Option<tidegate_domain::VantageSelf>,
     said: Option<Mono>,
     flush_waits: bool,
     full_wanted: bool,
-    /// How often the last change is still to be said again in full.
+    /// Remaining full retransmissions of the last change.
     again: u8,
 }
 
 impl Own {
-    /// In full with the next word, and so many times more.
+    /// Sends the next report in full, and `times` more after it.
     fn say_again(&mut self, times: u8) {
         self.full_wanted = true;
         self.again = self.again.max(times);
     }
 }
 
-/// A member of the gossip.
+/// A gossip member.
 pub struct Node {
     name: Name,
     incarnation: u64,
-    /// What the wall clock last said, and when.
+    /// The last wall-clock reading and when it was taken.
     wall: (Mono, u64),
     advertise: SocketAddr,
     seeds: Vec<SocketAddr>,
@@ -119,13 +119,13 @@ pub struct Node {
     heard: Receiver<Heard>,
     timers: BTreeMap<(Mono, u64), Due>,
     submitted: u64,
-    /// foca's turn to gossip, kept back while it has nothing to say, and when it would be.
+    /// foca's gossip timer and its due time, parked while there are no updates.
     quiet: Option<(Mono, Timer<Id>)>,
     left: bool,
     own: Own,
     flood: Flood,
     probing: Probing,
-    /// So long took the probe that ended last.
+    /// Duration of the last probe.
     probe_took: Millis,
     health: LocalHealth,
     suspicions: Suspicions,
@@ -177,13 +177,12 @@ impl Node {
         node
     }
 
-    /// Its own name.
     #[must_use]
     pub fn name(&self) -> &Name {
         &self.name
     }
 
-    /// Takes `event` at `now`, after every timer that is due; returns what is to be done, in order.
+    /// Fires all due timers, then handles `event`. Returns the effects to perform, in order.
     pub fn handle(&mut self, event: Event<'_>, now: Mono) -> Vec<Effect> {
         let mut effects = Vec::new();
         if self.left {
@@ -220,7 +219,7 @@ impl Node {
         effects
     }
 
-    /// When [`Node::handle`] must be called next, whatever happens.
+    /// The latest time at which [`Node::handle`] must be called again.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         self.timers.keys().next().map(|(at, _)| *at).filter(|_| !self.left)
@@ -240,15 +239,14 @@ impl Node {
         members
     }
 
-    /// Whether this node has reason to blame itself: its loop stood still within the last second, or at least two of
-    /// its last three probes, to different members, were answered by nobody. Its own suspicions are held back
-    /// meanwhile. After the loss of a large part of the fleet the survivors doubt themselves for a few seconds too.
+    /// Whether local health is poor: the loop stalled within the last second, or at least two of the last three probes,
+    /// to different members, went unanswered. The node's own suspicions are extended meanwhile. This is also true for a
+    /// few seconds after a large part of the fleet is lost.
     #[must_use]
     pub fn doubts_itself(&self, now: Mono) -> bool {
         self.health.doubts(now)
     }
 
-    /// What was counted so far.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.counters
@@ -257,12 +255,12 @@ impl Node {
         &mut self.counters
     }
 
-    /// Takes the prober's newest view. A change is sent at once (at most every 50 ms); an unchanged one lets the
-    /// next digest go out. Why a target fails is told with the next word, within a second or two: what errs now so and now
-    /// so hurries nobody.
+    /// Sets the prober's latest report. A change is sent at once (at most every 50 ms); an unchanged report allows the
+    /// next digest. A change in failure causes alone waits for the next periodic report, a second or two later, so
+    /// alternating causes add no traffic.
     ///
     /// # Errors
-    /// When the report does not fit a datagram; the last one stands and is no longer confirmed.
+    /// If the report does not fit in a datagram. The previous one stays current but is no longer confirmed.
     pub fn publish_report(&mut self, report: OwnReport, now: Mono) -> Result<(), PublishError> {
         if encode_full(self.name.as_str(), self.incarnation, u64::MAX, &report).is_none() {
             return Err(PublishError::TooManyTargets { targets: report.states.len() });
@@ -299,8 +297,8 @@ impl Node {
         self.seeds = all.into_iter().take(SEEDS_MAX).collect();
     }
 
-    /// A node that stood still judges nobody by it: the pause is taken out of every running timer. Without this
-    /// a woken node would accuse the member whose answer waits unread in its socket.
+    /// Postpones every timer by the length of a stall. Otherwise a node that resumes would suspect a member whose reply
+    /// is still unread in the socket.
     fn excuse_stall(&mut self, now: Mono) {
         let Some((first, _)) = self.timers.keys().next().copied() else { return };
         if now.since(first) <= LATE {
@@ -344,7 +342,7 @@ impl Node {
         self.settle(wants, now, effects);
     }
 
-    /// The member that is probed has had time for its answer; foca asks others, if it got none.
+    /// Handles the direct probe timeout: foca starts indirect probes if there was no reply.
     fn ask_others(&mut self, serial: u64, now: Mono, effects: &mut Vec<Effect>) {
         let Some(timer) = self.probing.ask(serial) else { return };
         let mut wants = Wants::default();
@@ -356,7 +354,7 @@ impl Node {
         self.settle(wants, now, effects);
     }
 
-    /// The period of a probe is over; one without an answer may have more time.
+    /// Handles the end of a probe period. An unanswered probe may get more time.
     fn probe_over(&mut self, serial: u64, now: Mono, effects: &mut Vec<Effect>) {
         match self.probing.over(serial, now) {
             Over::Nothing => {}
@@ -377,13 +375,13 @@ impl Node {
         })
     }
 
-    /// Asks a suspect by TCP, and tells it by a datagram that it is suspected: foca's own word of it may long have
-    /// been said often enough, and to others. One that lives refutes it at once. The datagram is a ping: foca tells a
-    /// refutation to three at random, and only the answer is sure to bring it here before we say Down, which stands.
+    /// Checks a suspect over TCP and tells it by datagram that it is suspected, since foca's own retransmissions may
+    /// have gone to others. A live member refutes at once. The datagram is a ping because foca sends a refutation to
+    /// three random members; only the ack is sure to reach us before we declare it Down, which is final.
     fn ask(&mut self, accused: Accused, now: Mono, effects: &mut Vec<Effect>) {
         let Some(suspect) = self.suspect(&accused) else { return };
         let (src, dst) = (self.foca.identity().clone(), suspect.id().clone());
-        // foca does not tell its own incarnation; the lowest one changes nothing at the receiver.
+        // foca does not expose its incarnation. Zero has no effect on the receiver.
         let header = Header { src, src_incarnation: 0, dst, message: Message::Ping(self.probing.beside()) };
         let mut payload = Vec::with_capacity(256);
         let mut told = WireCodec.encode_header(&header, &mut payload);
@@ -397,11 +395,11 @@ impl Node {
         self.settle(Wants { sends, ..Wants::default() }, now, effects);
     }
 
-    /// Ends a suspicion, or holds it back a little longer.
+    /// Ends or extends a suspicion.
     ///
-    /// foca 2.0.0 sends `TurnUndead` for a suspicion that was refuted in time, which makes the healthy member
-    /// rejoin for nothing: such a timer is withheld. INVARIANT: every other timer reaches foca. Held by
-    /// `tests::defect`, which fails when foca no longer needs this.
+    /// foca 2.0.0 sends `TurnUndead` for a suspicion that was refuted in time, which makes a healthy member rejoin
+    /// needlessly, so that timer is dropped. INVARIANT: every other timer reaches foca. Tested by `tests::defect`,
+    /// which fails once foca no longer needs this.
     fn suspicion_ends(&mut self, accused: Accused, now: Mono, effects: &mut Vec<Effect>) {
         if self.suspect(&accused).is_none() {
             self.suspicions.drop(&accused);
@@ -427,7 +425,7 @@ impl Node {
         }
     }
 
-    /// Queues foca's timers; a suspicion gets its question and its end, a probe its time.
+    /// Queues foca's timers, adding the direct check for a suspicion and the deadlines for a probe.
     fn schedule(&mut self, timers: Vec<(Timer<Id>, Duration)>, sends: &[(SocketAddr, Vec<u8>)], now: Mono) {
         let (mut failed, mut ask) = (None, None);
         for (timer, after) in timers {
@@ -446,12 +444,12 @@ impl Node {
                     }
                     continue;
                 }
-                // A turn with nothing to say does nothing but ask for the next one, ten times a second.
+                // With no updates this timer would only rearm itself ten times a second, so park it.
                 Timer::PeriodicGossip(_) => {
                     self.quiet = Some((at, timer));
                     continue;
                 }
-                // A probe begins: the one before has ended, and if it failed its suspicion came just before.
+                // A probe begins, so the previous one has ended. If that failed, its suspicion timer came just before.
                 Timer::SendIndirectProbe { probed_id, .. } => {
                     self.health.probed(failed.take(), self.probe_took, now);
                     let probed = probed_id.clone();
@@ -475,7 +473,7 @@ impl Node {
         }
     }
 
-    /// Lets foca gossip, at the pace it would have kept, once there is something to say.
+    /// Resumes foca's gossip timer, on its original schedule, once there are updates.
     fn end_quiet(&mut self, now: Mono) {
         if self.foca.updates_backlog() == 0 {
             return;
@@ -487,7 +485,7 @@ impl Node {
         }
     }
 
-    /// Seals and sends, schedules, and hands out what foca and the reports came to.
+    /// Turns foca's output and received reports into timers, sealed datagrams and effects.
     pub(crate) fn settle(&mut self, wants: Wants, now: Mono, effects: &mut Vec<Effect>) {
         self.schedule(wants.timers, &wants.sends, now);
         self.end_quiet(now);
@@ -513,7 +511,7 @@ impl Node {
                 }
                 OwnedNotification::Rejoin(_) => {
                     self.counters.rejoins += 1;
-                    // Nobody listened while we were called down.
+                    // Our reports were ignored while we were declared down.
                     self.own.say_again(1);
                 }
                 OwnedNotification::Rename(over, id) => {
@@ -540,12 +538,12 @@ impl Node {
         }
     }
 
-    /// A member is there, or is there under a new identity.
+    /// Handles a member that joined or changed identity.
     fn arrived(&mut self, id: &Id, now: Mono) {
         self.post.is_up(id, now);
         self.flood.trust(id.addr.ip(), now);
         if id.role == Role::Observer {
-            // A server that is new has no full report to which a digest could point.
+            // A new server has no full report to resolve digests against.
             self.own.say_again(1);
         }
     }
@@ -570,7 +568,7 @@ impl Node {
         self.counters.received += 1;
         self.counters.updates_unknown += left_out;
         if let Some(serial) = self.probing.heard(&payload, now) {
-            // Nobody else needs to be asked: foca gets that timer when the probe is over, and the node sleeps on.
+            // No indirect probe is needed. foca gets that timer when the probe ends, which saves a wakeup.
             self.timers.retain(|_, due| !matches!(due, Due::AskOthers(of) if *of == serial));
             // A probe past its period ends as soon as it is answered.
             if self.probing.taken(now) > PROBE_PERIOD {
@@ -585,8 +583,8 @@ impl Node {
         self.settle(wants, now, effects);
     }
 
-    /// Announces to seeds that are no members; while there is no member at all, also to all that were: foca's
-    /// own announcements stop when the last member is gone.
+    /// Announces to seeds that are not members. With no members left, also announces to former ones, because foca stops
+    /// announcing when the last member is gone.
     fn announce(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let members: BTreeSet<SocketAddr> = self.foca.iter_members().map(|m| m.id().addr).collect();
         let mut to: BTreeSet<SocketAddr> = self.seeds.iter().copied().filter(|s| !members.contains(s)).collect();
@@ -604,7 +602,7 @@ impl Node {
         }
     }
 
-    /// A sender's counter must not come round. After four thousand million datagrams it is somebody else.
+    /// Takes a new identity before the send counter wraps, after about four billion datagrams.
     fn renew_if_spent(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         if let Some(renewed) = self.post.spent().then(|| self.foca.identity().renew()).flatten() {
             let mut wants = Wants::default();
@@ -628,7 +626,7 @@ impl Node {
         }
     }
 
-    /// Puts the own report on its way: in full when it changed, is due again or is asked for, else as a digest.
+    /// Sends our report: in full if it changed, is due or was requested, otherwise as a digest.
     fn say(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let Some(report) = &self.own.current else { return };
         let hash = hash_of(report);
@@ -669,7 +667,7 @@ impl Node {
     fn leave(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let mut wants = Wants::default();
         let left = self.foca.leave_cluster(&mut wants);
-        // Thrice three: a lost datagram must not cost the others the whole detection time.
+        // Three rounds of three, so one lost datagram does not cost peers the full detection time.
         let again = self.foca.gossip(&mut wants).and_then(|()| self.foca.gossip(&mut wants));
         if let Err(error) = left.and(again) {
             tracing::debug!(%error, "leave");
@@ -678,14 +676,13 @@ impl Node {
         self.left = true;
     }
 
-    /// Whether it probes.
     #[must_use]
     pub fn role(&self) -> Role {
         self.role
     }
 }
 
-/// Tells what is said at once from what was. User paths are in it, which the hash on the wire leaves out.
+/// Detects changes that must be sent at once. Unlike the hash on the wire, it covers user paths.
 fn hash_of(report: &OwnReport) -> u64 {
     let count = u32::try_from(report.states.len()).unwrap_or(u32::MAX);
     let said = [pack_states(&report.states), pack_user_paths(&report.states)].concat();

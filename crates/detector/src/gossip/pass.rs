@@ -1,8 +1,8 @@
-//! Who is told a vantage's report: every server, by the vantage itself and by two probers that pass it on once.
+//! Report delivery: a vantage sends its report to every server, and to two probers that relay it once.
 //!
-//! Owns that choice and the datagrams. Reports are not spread as membership is: only servers use them, and a report that
-//! every member passes on fifteen times costs thirty times what the membership does (decision 0063). A direct way that
-//! is lost or cut costs nothing as long as one of the two, drawn anew each time, reaches the server.
+//! Reports are not gossiped like membership, because only servers use them and fifteen retransmissions by every member
+//! would cost thirty times the membership traffic. A broken direct path does no harm as long as one relay, chosen at
+//! random each time, reaches the server.
 
 use crate::gossip::identity::{Id, Role, WireCodec};
 use crate::gossip::node::{Node, Wants};
@@ -11,13 +11,13 @@ use foca::{Codec, Header, Message};
 use rand::RngExt;
 use tidegate_domain::Mono;
 
-/// Probers that pass a report on.
+/// Number of probers that relay a report.
 const PASSERS: usize = 2;
-/// Servers that are told at the most: far above any cell.
+/// Maximum servers to send to; far more than any cell has.
 const SERVERS_MAX: usize = 16;
 
 impl Node {
-    /// Says an own report to every server and to two probers.
+    /// Sends our report to every server and two probers.
     pub(crate) fn hand_out(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
         let mut to = self.servers();
         let mut probers = self.others(Role::Prober);
@@ -28,7 +28,7 @@ impl Node {
         self.tell(&to, data, now, effects);
     }
 
-    /// Passes on, to every server, what its own vantage has just said here.
+    /// Relays a report received directly from its vantage to every server.
     pub(crate) fn pass_on(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
         let to = self.servers();
         self.tell(&to, data, now, effects);
@@ -43,17 +43,17 @@ impl Node {
     fn others(&self, role: Role) -> Vec<Id> {
         let of = self.foca().iter_members().map(foca::Member::id).filter(|id| id.role == role && !id.name.is_empty());
         let mut all: Vec<Id> = of.cloned().collect();
-        // foca's own order follows from chance: what is drawn from it must not.
+        // foca's order is random. Sort so that the choice depends only on our seed.
         all.sort_by(|a, b| (&a.name, a.addr).cmp(&(&b.name, b.addr)));
         all
     }
 
-    /// A broadcast as foca writes it: a header, then each item behind its length.
+    /// Sends a broadcast in foca's format: a header, then length-prefixed items.
     fn tell(&mut self, to: &[Id], data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
         let Ok(length) = u16::try_from(data.len()) else { return };
         let mut wants = Wants::default();
         for dst in to {
-            // foca does not tell its own incarnation; the lowest one changes nothing at the receiver.
+            // foca does not expose its incarnation. Zero has no effect on the receiver.
             let src = self.foca().identity().clone();
             let header = Header { src, src_incarnation: 0, dst: dst.clone(), message: Message::Broadcast };
             let mut payload = Vec::with_capacity(128 + data.len());

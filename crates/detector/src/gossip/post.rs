@@ -1,8 +1,7 @@
-//! From what foca says to sealed datagrams, and back.
+//! Converts between foca's messages and sealed datagrams, replacing identities with hashes where possible.
 //!
-//! Owns who is named whole and who by hash. The receiver: always by hash. The sender: by hash to those that are known to know
-//! it. Others of whom is told: by hash once everybody has heard of them, but whole where a newcomer is fed. Refuses to hand
-//! anything to foca that is for somebody else.
+//! The receiver is always a hash. The sender is a hash if the receiver knows it. Other members are hashes once everyone
+//! knows them, except in the feed for a new member. Datagrams addressed to another node never reach foca.
 
 use crate::gossip::acquaintance::{Acquaintance, Mark};
 use crate::gossip::identity::{CodecError, Id, WireCodec, message_of, parts_of, tag_of};
@@ -14,7 +13,7 @@ use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Member, Message};
 use tidegate_domain::Mono;
 
-/// A moment by both clocks.
+/// A reading of the monotonic and wall clocks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
     pub(crate) now: Mono,
@@ -26,16 +25,16 @@ pub(crate) struct Moment {
 #[derive(Debug)]
 pub(crate) struct Sealed {
     pub(crate) bytes: Vec<u8>,
-    /// What of it would have to be said without a seal too.
+    /// Size in bytes without the encryption overhead.
     pub(crate) payload: usize,
 }
 
-/// A datagram that was taken.
+/// An accepted datagram.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Taken {
-    /// As foca reads it.
+    /// The message in foca's encoding.
     pub(crate) payload: Vec<u8>,
-    /// Updates left out: they are on members of whom we have not heard.
+    /// Number of updates dropped because they refer to unknown members.
     pub(crate) left_out: u64,
 }
 
@@ -45,7 +44,7 @@ pub(crate) type Find<'a> = &'a dyn Fn(u64) -> Option<Id>;
 #[derive(Debug)]
 pub(crate) struct Post {
     own: Id,
-    /// By what hashes others address us: our identity's, and our address' for those that do not know it.
+    /// The hashes that address us: our identity's, and our address's for peers that do not know our identity.
     ours: [u64; 2],
     sealer: Sealer,
     acquaintance: Acquaintance,
@@ -68,7 +67,7 @@ impl Post {
         self.sealer.set_keyring(keyring);
     }
 
-    /// Our identity is this from now on; it is one that we never had, or the one that we have.
+    /// Sets our identity. It must be the current one or one never used before.
     pub(crate) fn set_own(&mut self, own: &Id) {
         if self.own != *own {
             self.own = own.clone();
@@ -78,12 +77,12 @@ impl Post {
         }
     }
 
-    /// This member is there.
+    /// Records a live member.
     pub(crate) fn is_up(&mut self, id: &Id, now: Mono) {
         self.names.is_up(id, now);
     }
 
-    /// This identity is over: its member has another one.
+    /// Removes an identity that has been superseded.
     pub(crate) fn is_over(&mut self, id: &Id) {
         self.names.is_over(id);
     }
@@ -92,7 +91,7 @@ impl Post {
         self.names.known()
     }
 
-    /// Whether it is time for a new identity: the counter of this one comes to its end.
+    /// Whether the send counter is nearly exhausted, so a new identity is needed.
     pub(crate) fn spent(&self) -> bool {
         self.sealer.spent()
     }
@@ -101,7 +100,7 @@ impl Post {
         &mut self.sealer
     }
 
-    /// Seals what foca wrote. None: it is said under an identity that is over, or does not fit.
+    /// Seals a message from foca. Returns `None` if it uses an old identity of ours or does not fit.
     pub(crate) fn seal(&mut self, mut payload: &[u8], at: Moment) -> Option<Sealed> {
         let header = WireCodec.decode_header(&mut payload).ok()?;
         if header.src != self.own {
@@ -109,14 +108,14 @@ impl Post {
         }
         let Header { src, src_incarnation: incarnation, dst, message } = header;
         let announces = message == Message::Announce;
-        // Whoever stands at that address may have another identity than we know.
+        // The node at that address may have a different identity than the one we know.
         let to = if announces { Id::at(dst.addr).hash() } else { dst.hash() };
         let known = !announces && self.acquaintance.knows_us(to, at.now);
         let (number, about) = parts_of(&message);
         let about = about.map(|id| match message {
-            // Who asked knows whom it asked about, and who was asked knows for whom.
+            // Both ends of an indirect probe already know the member it is about.
             Message::IndirectAck { .. } | Message::ForwardedAck { .. } => Named::Hash(id.hash()),
-            // A newcomer that could not read it would be suspected, or be no help.
+            // A new member that could not resolve the hash would be suspected or unable to help.
             _ if !self.names.knows_all(to, at.now) => Named::Whole(id.clone()),
             _ => self.name(id, at.now),
         });
@@ -136,7 +135,7 @@ impl Post {
         self.names.short(id, now).map_or_else(|| Named::Whole(id.clone()), Named::Hash)
     }
 
-    /// The updates behind their number, as foca writes them.
+    /// Parses foca's count-prefixed list of updates.
     fn updates(&mut self, message: &Message<Id>, mut rest: &[u8], now: Mono) -> Result<Vec<Update>, CodecError> {
         let count = if rest.is_empty() { 0 } else { rest.try_get_u16()? };
         let mut updates = Vec::with_capacity(usize::from(count));
@@ -148,11 +147,11 @@ impl Post {
             };
             updates.push(Update { who, incarnation: member.incarnation(), state: member.state() });
         }
-        // foca's own broadcasts would stand here; it is given none.
+        // foca's own broadcasts would follow here, but we never give it any.
         if rest.is_empty() { Ok(updates) } else { Err(CodecError::Tag) }
     }
 
-    /// Opens a datagram, admits it once and says it as foca reads it.
+    /// Decrypts a datagram, checks it for replay and converts it to foca's encoding.
     pub(crate) fn open(&mut self, datagram: &[u8], find: Find<'_>, at: Moment) -> Result<Taken, DropReason> {
         let opened = self.sealer.open(datagram, &self.ours)?;
         if opened.from == self.sealer.sender() {
@@ -180,8 +179,8 @@ impl Post {
             None => None,
         };
         let message = message_of(tag, number, about).map_err(|_| DropReason::Malformed)?;
-        // Who asks for another has our identity from that question alone, and who announces itself has us for no member. Neither
-        // could read an answer by hash, nor anything after it.
+        // An indirect prober may know our identity only from the request, and an announcing node does not have us as a
+        // member. Neither could resolve our hash.
         if matches!(message, Message::IndirectPing { .. } | Message::Announce) {
             self.acquaintance.may_not_know_us(mark.from);
         }
@@ -198,7 +197,7 @@ impl Post {
         Ok(Taken { payload, left_out })
     }
 
-    /// Returns how many were left out.
+    /// Appends the updates and returns how many were dropped.
     fn put_updates(
         &mut self,
         payload: &mut Vec<u8>,

@@ -1,10 +1,8 @@
-//! How long a probe waits for its answer: as long as the way to that member takes.
+//! Per-member probe timeouts based on measured round-trip time.
 //!
-//! Owns the round trips learned from the acknowledgements of our own pings (the estimator of RFC 6298, section 2:
-//! smoothed round trip and its variation; every ping has its number, so an answer is never taken for that of another),
-//! and the two timers by which foca ends a probe, which foca itself only knows as fixed lengths. Refuses to hold a probe
-//! longer than [`LONGEST`]. INVARIANT: foca gets both timers of every probe once, that of the indirect probes first. Held
-//! by `tests::probing`.
+//! Round trips are estimated from acks to our numbered pings (RFC 6298, section 2). foca only supports fixed timeouts,
+//! so its two probe timers are held here, never for longer than [`LONGEST`]. INVARIANT: foca gets both timers of every
+//! probe exactly once, the indirect-probe timer first. Tested by `tests::probing`.
 
 use crate::gossip::identity::{Id, WireCodec};
 use foca::{Codec, Message, ProbeNumber, Timer};
@@ -12,23 +10,23 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use tidegate_domain::{Millis, Mono};
 
-/// Others are asked no sooner: a member nearby may just be busy.
+/// Minimum delay before indirect probes, since a nearby member may just be busy.
 pub(crate) const ASK_FLOOR: Millis = Millis(150);
-/// They are asked this much after one round trip and a half.
+/// Margin added to 1.5 round trips before indirect probes start.
 const ASK_MARGIN: Millis = Millis(50);
-/// They are asked at the latest then.
+/// Maximum delay before indirect probes.
 const ASK_LATEST: Millis = Millis(1_000);
-/// What a member is taken for that has not answered yet, when it is asked: most ways on Earth are shorter. No period is
-/// made longer by it: a fleet that has just begun must find its dead too.
+/// Assumed round trip to a member that has not answered yet; most paths on Earth are shorter. It never extends the
+/// probe period, so a new fleet detects failures as quickly.
 const UNKNOWN: Millis = Millis(200);
-/// A probe without an answer is over at the latest then.
+/// Maximum duration of an unanswered probe.
 pub(crate) const LONGEST: Millis = Millis(2_000);
-/// Pings whose answers still tell a distance.
+/// Number of recent pings whose acks still yield a round-trip sample.
 const REMEMBERED: usize = 8;
 
 const NANOS: u64 = 1_000_000;
 
-/// Round trip to one member, nanoseconds.
+/// Round-trip estimate for one member, in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RoundTrip {
     smoothed: u64,
@@ -40,21 +38,22 @@ impl RoundTrip {
         Self { smoothed: sample, variation: sample / 2 }
     }
 
-    /// RFC 6298, section 2.3: an eighth of the new one, a quarter of its deviation.
+    /// RFC 6298, section 2.3: weight 1/8 for the sample and 1/4 for its deviation.
     fn take(&mut self, sample: u64) {
         let off = self.smoothed.abs_diff(sample);
         self.variation = self.variation - self.variation / 4 + off / 4;
         self.smoothed = self.smoothed - self.smoothed / 8 + sample / 8;
     }
 
-    /// When others are asked: the usual time and half of it more, or four variations more where that is longer.
+    /// Delay before indirect probes: the smoothed round trip plus half of it, or plus four variations if that is
+    /// longer.
     fn ask_after(self) -> u64 {
         let more = (self.smoothed / 2 + ASK_MARGIN.0 * NANOS).max(self.variation.saturating_mul(4));
         self.smoothed.saturating_add(more).clamp(ASK_FLOOR.0 * NANOS, ASK_LATEST.0 * NANOS)
     }
 }
 
-/// The probe that is under way.
+/// The probe in progress.
 #[derive(Debug)]
 struct Probe {
     serial: u64,
@@ -74,33 +73,33 @@ struct Ping {
     at: Mono,
 }
 
-/// When the two moments of a probe are to be looked at.
+/// Deadlines of a newly started probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Begun {
-    /// Names the probe.
+    /// Identifies the probe.
     pub(crate) serial: u64,
-    /// Others are asked.
+    /// When indirect probes start.
     pub(crate) ask: Mono,
-    /// It is over, if there was an answer.
+    /// When the probe ends if it was answered.
     pub(crate) over: Mono,
 }
 
-/// What is due at the end of a probe.
+/// Action to take when a probe's deadline fires.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Over {
-    /// Nothing: it was over already.
+    /// The probe has already ended.
     Nothing,
-    /// It still waits for an answer; look again then.
+    /// Still waiting for an answer; check again at this time.
     At(Mono),
-    /// It took so long; foca gets these, in order.
+    /// The probe ended after this long. Pass these timers to foca, in order.
     Fire(Millis, Vec<Timer<Id>>),
 }
 
-/// Own probes.
+/// State of this node's probes.
 #[derive(Debug, Default)]
 pub(crate) struct Probing {
     serial: u64,
-    /// The number of the newest probe. foca counts them up and round.
+    /// Number of the newest probe. foca increments it and wraps around.
     newest: ProbeNumber,
     current: Option<Probe>,
     pings: VecDeque<Ping>,
@@ -108,7 +107,7 @@ pub(crate) struct Probing {
 }
 
 impl Probing {
-    /// foca begins a probe with a ping among `sends`; its two timers, to ask others and to end it, are kept here.
+    /// Starts tracking a probe whose ping is among `sends`, and holds its indirect-probe and end timers.
     pub(crate) fn begin(
         &mut self,
         (id, ask, next): (Id, Timer<Id>, Timer<Id>),
@@ -136,24 +135,24 @@ impl Probing {
         Begun { serial, ask: asked, over: now + period }
     }
 
-    /// A number for a ping that is no probe. It is half the round away, a minute of probes: its answer is taken for that of
-    /// none, here or in foca.
+    /// Returns a number for a ping that is not a probe. It is half the number space away (a minute of probes), so
+    /// neither we nor foca mistake its ack for a probe's.
     pub(crate) fn beside(&self) -> ProbeNumber {
         self.newest.wrapping_add(ProbeNumber::MAX / 2 + 1)
     }
 
-    /// Gives up the probe under way, with the timers that foca has not had of it.
+    /// Abandons the current probe and returns the timers foca has not received yet.
     pub(crate) fn abandon(&mut self) -> Vec<Timer<Id>> {
         self.current.take().map_or_else(Vec::new, |probe| probe.ask.into_iter().chain(probe.next).collect())
     }
 
-    /// The time to ask others has come: foca's timer for it, once.
+    /// Takes foca's indirect-probe timer, at most once.
     pub(crate) fn ask(&mut self, serial: u64) -> Option<Timer<Id>> {
         self.current.as_mut().filter(|probe| probe.serial == serial)?.ask.take()
     }
 
-    /// These were asked: their answers take the way to them, from them to the member, and back. The way between the
-    /// two is taken for the detour over us, and what is not known for none.
+    /// Extends the deadline to cover indirect probes through `others`. The helper-to-member distance is estimated as
+    /// the detour through us; unknown distances count as zero.
     pub(crate) fn asked(&mut self, others: &[SocketAddr], now: Mono) {
         let Some(probe) = &self.current else { return };
         let farthest = others.iter().map(|other| self.round_trip(*other)).max().unwrap_or_default();
@@ -164,7 +163,7 @@ impl Probing {
         }
     }
 
-    /// The period of this probe is over, or its time.
+    /// Handles the end of a probe's period or deadline.
     pub(crate) fn over(&mut self, serial: u64, now: Mono) -> Over {
         let Some(probe) = self.current.as_mut().filter(|probe| probe.serial == serial) else { return Over::Nothing };
         if !probe.answered && now < probe.ends {
@@ -174,7 +173,7 @@ impl Probing {
         Over::Fire(took, self.abandon())
     }
 
-    /// Reads what a member said. The serial of the probe that it is the first answer to, if it is.
+    /// Inspects a received message. Returns the probe's serial if this is its first answer.
     pub(crate) fn heard(&mut self, payload: &[u8], now: Mono) -> Option<u64> {
         let (from, message) = said(payload)?;
         let (of, number) = match message {
@@ -184,7 +183,7 @@ impl Probing {
             }
             _ => return None,
         };
-        // A late answer tells the distance too: without it a far member would never be known.
+        // Sample late acks too, or a distant member's round trip would never be learned.
         let ping = self.pings.iter().position(|ping| (ping.addr, ping.number) == (of.addr, number));
         if let Some(ping) = ping.and_then(|i| self.pings.remove(i)) {
             let sample = now.0.saturating_sub(ping.at.0);
@@ -199,12 +198,12 @@ impl Probing {
         (!std::mem::replace(&mut probe.answered, true)).then_some(probe.serial)
     }
 
-    /// How long the probe under way has taken.
+    /// Elapsed time of the current probe.
     pub(crate) fn taken(&self, now: Mono) -> Millis {
         self.current.as_ref().map_or(Millis(0), |probe| now.since(probe.began))
     }
 
-    /// Our loop stood still for `nanos`: that is no distance, and no time that a member had.
+    /// Excludes a local stall of `nanos` from round-trip samples and from the probe's time.
     pub(crate) fn stood_still(&mut self, nanos: u64) {
         self.pings.clear();
         if let Some(probe) = &mut self.current {
@@ -213,7 +212,7 @@ impl Probing {
         }
     }
 
-    /// A member is gone; whoever comes there next may be elsewhere.
+    /// Forgets a departed member, since the next node at that address may be elsewhere.
     pub(crate) fn forget(&mut self, addr: SocketAddr) {
         self.known.remove(&addr);
         self.pings.retain(|ping| ping.addr != addr);

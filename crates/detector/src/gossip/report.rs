@@ -1,7 +1,7 @@
-//! Vantage reports: their plain form, their bytes, and the hash by which a digest names a full report.
+//! Vantage reports: their types, encoding, and the hash by which a digest refers to a full report.
 //!
-//! Owns packing (two bits per state, one more for a slow one's user path, four per round-trip class, runs squeezed, causes
-//! counted) and the checks at the border. Refuses reports of another format, with a bad name, or whose lists do not match their count.
+//! Each target takes two bits of state, one user-path bit and four bits of round-trip class, all run-length encoded.
+//! Decoding rejects other format versions, invalid names and lists that do not match the target count.
 
 use crate::gossip::squeeze::{expand, squeeze};
 use prost::Message;
@@ -12,40 +12,40 @@ use tidegate_proto::v1::VantageReport as Wire;
 /// The largest encoded report: leaves room in a datagram for the header and membership updates.
 pub(crate) const REPORT_MAX: usize = 1_100;
 
-/// The targets that a report may speak of: so many as fit it, each by two bits.
+/// Maximum targets in a report, at two bits each.
 pub(crate) const TARGETS_MAX: usize = 4 * REPORT_MAX;
 
-/// The version of the report's format, both said and taken. In 1 the lists were not squeezed.
+/// The report format version sent and accepted. Version 1 had no run-length encoding.
 const FORMAT: u32 = 2;
 
-/// What a vantage publishes. Say it again at least every second, changed or not: the digest that tells the
-/// others "nothing changed" is sent only while the prober itself goes on saying so.
+/// A vantage's own report. Publish it at least every second even if unchanged: "no change" digests are only sent while
+/// the prober keeps confirming it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OwnReport {
     /// [`tidegate_domain::Revision::short`] of the list that gives the indexes their meaning.
     pub revision_short: u64,
-    /// Of itself.
+    /// The vantage's assessment of its own health.
     pub own: VantageSelf,
     /// Per target index.
     pub states: Vec<TargetState>,
     /// Per target index; empty or as long as `states`. Left out when a large fleet's would not fit.
     pub rtt: Vec<RttClass>,
-    /// Why targets are slow or failing, by rising index, where it is known. Left out likewise.
+    /// Known causes of slow or failing targets, by ascending index. Also omitted if they do not fit.
     pub causes: Vec<(u32, Cause)>,
 }
 
-/// A vantage's report as it stands after its newest word, digests resolved.
+/// A vantage's latest received report, with digests resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReportIn {
-    /// Who.
+    /// The reporting vantage.
     pub vantage: Name,
     /// Start of the vantage's process, milliseconds since 1970.
     pub incarnation: u64,
-    /// Rises with every report of one incarnation that is handed out here.
+    /// Increases with every report delivered for one incarnation.
     pub sequence: u64,
     /// [`tidegate_domain::Revision::short`] of the vantage's list.
     pub revision_short: u64,
-    /// Of itself.
+    /// The vantage's assessment of its own health.
     pub own: VantageSelf,
     /// Per target index.
     pub states: Vec<TargetState>,
@@ -55,7 +55,7 @@ pub struct ReportIn {
     pub causes: Vec<(u32, Cause)>,
 }
 
-/// What makes two reports say the same: revision, count and states.
+/// Hash of the revision, target count and states.
 pub(crate) fn states_hash(revision: u64, count: u32, packed: &[u8]) -> u64 {
     let mut context = Context::new(&SHA256);
     context.update(&revision.to_be_bytes());
@@ -70,7 +70,7 @@ pub(crate) fn pack_states(states: &[TargetState]) -> Vec<u8> {
         let bits = match state {
             TargetState::Unseen => 0,
             TargetState::Ok => 1,
-            // Which of the two it is stands apart: a reader that does not know that takes both as slow.
+            // A separate bitmap distinguishes the two, so a reader that ignores it treats both as slow.
             TargetState::Slow | TargetState::UserPath => 2,
             TargetState::Failing => 3,
         };
@@ -89,7 +89,7 @@ pub(crate) fn unpack_states(packed: &[u8], count: usize) -> Vec<TargetState> {
     (0..count).map(state).collect()
 }
 
-/// One bit per target whose user path makes it slow; empty where none does.
+/// One bit per target that is slow because of its user path. Empty if there are none.
 pub(crate) fn pack_user_paths(states: &[TargetState]) -> Vec<u8> {
     if !states.contains(&TargetState::UserPath) {
         return Vec::new();
@@ -125,7 +125,7 @@ fn is_ill(state: &TargetState) -> bool {
     matches!(state, TargetState::Slow | TargetState::UserPath | TargetState::Failing)
 }
 
-/// Of all that are slow or failing, in runs; empty where nothing is known.
+/// Run-length encodes the causes of all slow or failing targets. Empty if none is known.
 fn pack_causes(states: &[TargetState], causes: &[(u32, Cause)]) -> Vec<u32> {
     let mut known = causes.iter().peekable();
     let mut runs: Vec<u32> = Vec::new();
@@ -140,7 +140,7 @@ fn pack_causes(states: &[TargetState], causes: &[(u32, Cause)]) -> Vec<u32> {
     if runs.iter().step_by(2).any(|code| *code > 0) { runs } else { Vec::new() }
 }
 
-/// None unless the runs are of exactly those that are slow or failing.
+/// Returns `None` unless the runs cover exactly the slow and failing targets.
 fn unpack_causes(states: &[TargetState], runs: &[u32]) -> Option<Vec<(u32, Cause)>> {
     let mut ill = (0_u32..).zip(states).filter(|(_, state)| is_ill(state)).map(|(at, _)| at);
     let mut causes = Vec::new();
@@ -154,8 +154,8 @@ fn unpack_causes(states: &[TargetState], runs: &[u32]) -> Option<Vec<(u32, Cause
     (runs.is_empty() || ill.next().is_none()).then_some(causes)
 }
 
-/// A full report as bytes, without round-trip times, then without causes and then without user paths where they would not fit;
-/// none if even so it is too long.
+/// Encodes a full report. To make it fit, drops round-trip times, then causes, then user paths. Returns `None` if it is
+/// still too long.
 pub(crate) fn encode_full(vantage: &str, incarnation: u64, sequence: u64, own: &OwnReport) -> Option<Vec<u8>> {
     let count = u32::try_from(own.states.len()).ok().filter(|_| own.states.len() <= TARGETS_MAX)?;
     let mut wire = head(vantage, incarnation, sequence, own.revision_short, &own.own);
@@ -178,7 +178,7 @@ pub(crate) fn encode_full(vantage: &str, incarnation: u64, sequence: u64, own: &
     (wire.encoded_len() <= REPORT_MAX).then(|| wire.encode_to_vec())
 }
 
-/// A digest as bytes: the full report of sequence `since` still holds.
+/// Encodes a digest, which states that the full report with sequence `since` is still current.
 pub(crate) fn encode_digest(vantage: &str, incarnation: u64, sequence: u64, own: &OwnReport, since: u64) -> Vec<u8> {
     let count = u32::try_from(own.states.len()).unwrap_or(u32::MAX);
     let mut wire = head(vantage, incarnation, sequence, own.revision_short, &own.own);
@@ -211,7 +211,7 @@ fn head(vantage: &str, incarnation: u64, sequence: u64, revision: u64, own: &Van
 /// States, round-trip times and causes.
 pub(crate) type Body = (Vec<TargetState>, Vec<RttClass>, Vec<(u32, Cause)>);
 
-/// A report from the wire, checked.
+/// A decoded and validated report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Parsed {
     pub(crate) vantage: Name,
@@ -224,22 +224,22 @@ pub(crate) struct Parsed {
     pub(crate) body: Option<Body>,
 }
 
-/// Why bytes are not taken as a report.
+/// Failure to decode a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unread {
     /// Another version of the format, earlier or later.
     OtherFormat,
-    /// Some part is not as it must be.
+    /// A field is invalid.
     Malformed,
 }
 
-/// Takes a report from the wire.
+/// Decodes and validates a report.
 pub(crate) fn decode(data: &[u8]) -> Result<Parsed, Unread> {
     if data.len() > REPORT_MAX {
         return Err(Unread::Malformed);
     }
     let wire = Wire::decode(data).map_err(|_| Unread::Malformed)?;
-    // The format before everything else: what the rest means depends on it.
+    // Check the format first, since it determines the meaning of the rest.
     if wire.format != FORMAT {
         return Err(Unread::OtherFormat);
     }

@@ -1,30 +1,31 @@
-//! Sealed datagrams: what the wire carries, which keys open it, and why one is dropped.
+//! Datagram encryption, and the reasons a datagram is dropped.
 //!
-//! Owns the outer form, version 2: version (1 byte), hint of the key (2), hint of the receiver (2), the sender's hash (8) and
-//! counter (4), which together are the nonce, then ChaCha20-Poly1305 over the content. What is authenticated beside it, and
-//! not sent: the receiver's hash in full. Refuses to use a nonce twice: a sender's hash is its identity's, in which 32 random
-//! bits are drawn at each start, and its counter ends before it comes round. Whether a datagram is new is for
-//! [`crate::gossip::acquaintance`] to say. Version 1 is known and refused.
+//! Format version 2: version (1 byte), key hint (2), receiver hint (2), sender hash (8) and counter (4), then the
+//! content under ChaCha20-Poly1305. The sender hash and counter form the nonce. The receiver's full hash is
+//! authenticated but not sent. Nonces never repeat: the sender hash covers 32 bits that are random per process, and the
+//! identity changes before the counter wraps. Replay is checked in [`crate::gossip::acquaintance`]. Version 1 is
+//! recognised and rejected.
 
 use crate::gossip::keyring::Keyring;
 use ring::aead::{Aad, NONCE_LEN, Nonce};
 
-/// The largest datagram sent or taken, in bytes: fits one Ethernet frame with room for tunnels.
+/// Maximum datagram size in bytes. Fits one Ethernet frame with room for tunnel headers.
 pub const MAX_DATAGRAM: usize = 1400;
 
-/// Sent, and the only one that is read. The next one is read by a release before any sends it: docs/upgrade.md.
+/// The only version sent and accepted. A new version must be readable one release before it is sent; see
+/// docs/how-to/upgrade.md.
 const VERSION: u8 = 2;
-/// The version before: no release had it, but a fleet in the middle of a change may.
+/// The previous version. It was never released, but a fleet in mid-upgrade may still send it.
 const OLD_VERSION: u8 = 1;
-/// What is authenticated and comes before the nonce.
+/// Length of the authenticated header before the nonce.
 const HEAD: usize = 1 + 2 + 2;
 const OUTER: usize = HEAD + NONCE_LEN;
 const TAG: usize = 16;
-/// What sealing adds to a content, in bytes.
+/// Bytes added by sealing.
 pub(crate) const OVERHEAD: usize = OUTER + TAG;
-/// Of these, those that name sender and receiver: without a seal they would have to be said too.
+/// The part of the overhead that identifies sender and receiver, which is needed even without encryption.
 pub(crate) const NAMED: usize = 8 + 2;
-/// Datagrams after which a sender takes a new identity: far enough before the counter ends.
+/// Counter value at which a sender takes a new identity, well before wraparound.
 const SPENT: u32 = u32::MAX - (1 << 20);
 
 /// Why a datagram was dropped.
@@ -32,9 +33,9 @@ const SPENT: u32 = u32::MAX - (1 << 20);
 pub enum DropReason {
     /// Longer than [`MAX_DATAGRAM`].
     Oversized,
-    /// Too short to hold a seal.
+    /// Too short to hold the header and tag.
     Truncated,
-    /// Version 1 of the format: its sender is to be brought to this version.
+    /// Format version 1. The sender needs an upgrade.
     OldFormat,
     /// Any other version of the format.
     Version,
@@ -42,28 +43,28 @@ pub enum DropReason {
     UnknownKey,
     /// For another member, or for an earlier start of this one.
     Misaddressed,
-    /// Does not open: changed, cut or forged on the way.
+    /// Authentication failed: modified, truncated or forged.
     Forged,
-    /// Its sender, or whom it tells of, is named by a hash, and is nobody that is known here.
+    /// The sender, or the member it refers to, is an unknown hash.
     UnknownMember,
-    /// It was seen before, lies too far back, or is of an earlier start of its sender.
+    /// Already seen, outside the replay window, or from an earlier generation of the sender.
     Replayed,
-    /// The first datagram of a sender whose clock is over 15 minutes away.
+    /// The first datagram from a sender whose clock is off by over 15 minutes.
     Clock,
-    /// Opened, but its content is no message; or it is our own.
+    /// Decrypted but not a valid message, or sent by ourselves.
     Malformed,
-    /// Not even tried: too many of this source's datagrams did not open.
+    /// Rate limited: too many datagrams from this source failed to decrypt.
     Flood,
-    /// The operating system's socket buffer was full: an own datagram was not sent.
+    /// An outgoing datagram was dropped because the socket buffer was full.
     NotSent,
 }
 impl DropReason {
-    /// Whether the datagram did not come from a holder of a key, or was not shown to.
+    /// Whether the datagram was not proven to come from a key holder.
     pub(crate) fn unproven(self) -> bool {
         match self {
             Self::Oversized | Self::Truncated | Self::OldFormat | Self::Version | Self::UnknownKey => true,
             Self::Misaddressed | Self::Forged => true,
-            // A recording opens too, whoever sends it again.
+            // A captured datagram decrypts too, no matter who resends it.
             Self::UnknownMember | Self::Replayed | Self::Clock => true,
             Self::Malformed | Self::Flood | Self::NotSent => false,
         }
@@ -84,7 +85,7 @@ impl DropReason {
         Self::Flood,
         Self::NotSent,
     ];
-    /// The word for it in metrics.
+    /// The metric label value.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -105,18 +106,18 @@ impl DropReason {
     }
 }
 
-/// A datagram that was opened.
+/// A decrypted datagram.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Opened {
     /// The sender's hash.
     pub(crate) from: u64,
     pub(crate) counter: u32,
-    /// As which of ours it was addressed.
+    /// The hash of ours that it was addressed to.
     pub(crate) to: u64,
     pub(crate) content: Vec<u8>,
 }
 
-/// Seals what we send, opens what we get.
+/// Encrypts outgoing and decrypts incoming datagrams.
 #[derive(Debug)]
 pub(crate) struct Sealer {
     keyring: Keyring,
@@ -130,12 +131,12 @@ impl Sealer {
         Self { keyring, from, counter: 0 }
     }
 
-    /// Seals and opens with these keys from now on. The counter goes on: it belongs to the sender, not to the key.
+    /// Replaces the keys. The counter continues, because it belongs to the sender.
     pub(crate) fn set_keyring(&mut self, keyring: Keyring) {
         self.keyring = keyring;
     }
 
-    /// Seals as this sender from now on. It must be one that has never sealed.
+    /// Switches to a new sender hash, which must never have been used.
     pub(crate) fn become_sender(&mut self, from: u64) {
         (self.from, self.counter) = (from, 0);
     }
@@ -153,8 +154,8 @@ impl Sealer {
         self.counter = self.counter.max(counter);
     }
 
-    /// Seals `content`, which must fit [`MAX_DATAGRAM`] less [`OVERHEAD`], for the receiver of hash `to`; none if it does
-    /// not fit, or all counters are used up.
+    /// Seals `content` for the receiver with hash `to`. Returns `None` if it exceeds [`MAX_DATAGRAM`] minus
+    /// [`OVERHEAD`] or the counter is exhausted.
     pub(crate) fn seal(&mut self, content: &[u8], to: u64) -> Option<Vec<u8>> {
         if content.len() + OVERHEAD > MAX_DATAGRAM {
             return None;
@@ -214,7 +215,7 @@ fn hint(key: u32) -> u16 {
     (key >> 16) as u16
 }
 
-/// What is authenticated beside the content: what stands before the nonce, and the receiver's hash in full.
+/// The associated data: the header before the nonce, and the receiver's full hash.
 fn beside(datagram: &[u8], to: u64) -> Aad<[u8; HEAD + 8]> {
     let mut all = [0; HEAD + 8];
     all[..HEAD].copy_from_slice(&datagram[..HEAD]);

@@ -1,10 +1,9 @@
-//! A socket and a clock for [`Node`]: one task owns it, everything else talks to the task.
+//! The I/O task that runs a [`Node`] on a socket and a clock. It ends when its [`Handle`] is dropped.
 //!
-//! Owns the bounded queues and what happens when they are full: datagrams that the socket cannot take are
-//! counted and dropped, outputs that the program does not fetch are dropped and counted (a report comes again
-//! within a second; [`Snapshot::members`] always tells the present). On the gossip's port it also takes TCP
-//! connections and closes them at once: to be reached is the whole answer. It looks for a changed keyring file every
-//! two seconds and at SIGHUP. Refuses to outlive its [`Handle`], and to give up good keys for a bad file.
+//! Queues are bounded. Datagrams the socket cannot take and outputs the program does not read are dropped and counted;
+//! a report is repeated within a second, and [`Snapshot::members`] is always current. The task also accepts and closes
+//! TCP connections on the gossip port as a reachability check. It checks the keyring file every two seconds and on
+//! SIGHUP, and keeps the old keys if the file is invalid.
 
 use crate::gossip::counters::Counters;
 use crate::gossip::identity::Role;
@@ -25,35 +24,35 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-/// Commands that wait at most; senders wait when it is full.
+/// Command queue capacity. Senders wait when it is full.
 const COMMANDS: usize = 16;
-/// Outputs that wait at most; further ones are dropped and counted.
+/// Output queue capacity. Further outputs are dropped and counted.
 const OUTPUTS: usize = 1024;
-/// Datagrams handled between two looks at the other inputs.
+/// Datagrams handled before polling the other inputs.
 const BATCH: usize = 64;
-/// TCP connections taken between two renewals of the snapshot; more wait in the system's own queue.
+/// TCP connections accepted per snapshot refresh. The rest wait in the listen backlog.
 const ACCEPTS: usize = 256;
-/// Questions by TCP that are open at once. Further ones are not asked: without an answer a suspicion just ends.
+/// Maximum concurrent TCP checks. Further ones are skipped, and their suspicions simply expire.
 const QUESTIONS: usize = 64;
-/// Free ports tried until one is free for datagrams and connections both.
+/// Attempts to find a port that is free for both UDP and TCP.
 const PORTS_TRIED: usize = 32;
-/// The snapshot is renewed so often, at the first event after it.
+/// Snapshot refresh interval. The refresh happens on the next event.
 const RENEW: Duration = Duration::from_secs(1);
-/// And so soon after the last time where a member came or went: the server's loop waits for that.
+/// Shorter refresh interval after a membership change, which the server's control loop waits for.
 const RENEW_MEMBERS: Duration = Duration::from_millis(250);
-/// The keyring file is looked at so often.
+/// Interval between checks of the keyring file.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// A clock that never steps back, starting when it is made. A node and its shell share one.
+/// A monotonic clock shared by a node and its I/O task.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock(Instant);
 impl Clock {
-    /// Starts at a second, so that no moment of the program is [`Mono`]'s zero.
+    /// Starts at one second, so that [`Mono`] is never zero.
     #[must_use]
     pub fn start() -> Self {
         Self(Instant::now() - Duration::from_secs(1))
     }
-    /// Now.
+    /// The current time.
     #[must_use]
     pub fn now(&self) -> Mono {
         Mono(u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX))
@@ -63,12 +62,12 @@ impl Clock {
     }
 }
 
-/// What the task last saw; renewed about every second, and sooner when a member comes or goes.
+/// The node's state, refreshed about every second and sooner on membership changes.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     /// Members that are up or suspect.
     pub members: Vec<MemberInfo>,
-    /// Counts.
+    /// The node's counters.
     pub counters: Counters,
     /// Outputs dropped because the program did not fetch them.
     pub outputs_dropped: u64,
@@ -82,8 +81,8 @@ enum Command {
     Leave(oneshot::Sender<()>),
 }
 
-/// The program's end. When it is dropped the task ends without a word to the others; [`Handle::leave`] is the
-/// polite way.
+/// The program's handle to the task. Dropping it stops the task without notifying peers; [`Handle::leave`] shuts down
+/// gracefully.
 #[derive(Debug)]
 pub struct Handle {
     commands: mpsc::Sender<Command>,
@@ -92,7 +91,7 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Sets the node's newest view; only the newest counts. Never waits.
+    /// Sets the report to publish, replacing any pending one. Never blocks.
     pub fn publish_report(&self, report: OwnReport) {
         self.report.send_replace(Some(report));
     }
@@ -100,12 +99,12 @@ impl Handle {
     pub async fn set_seeds(&self, seeds: Vec<SocketAddr>) {
         let _ = self.commands.send(Command::Seeds(seeds)).await;
     }
-    /// Members and counts as of about a second ago; who came or went is known within a quarter of one.
+    /// Members and counters, up to about a second old. Membership changes show within 250 ms.
     #[must_use]
     pub fn snapshot(&self) -> watch::Receiver<Snapshot> {
         self.snapshot.clone()
     }
-    /// Tells the others that this node goes, and ends the task.
+    /// Notifies peers that this node is leaving, and ends the task.
     pub async fn leave(self) {
         let (done, gone) = oneshot::channel();
         if self.commands.send(Command::Leave(done)).await.is_ok() {
@@ -114,7 +113,7 @@ impl Handle {
     }
 }
 
-/// What a program says to join the gossip.
+/// Options for starting gossip.
 #[derive(Debug)]
 pub struct Start {
     /// Name of the vantage or server, unique in the fleet.
@@ -123,55 +122,55 @@ pub struct Start {
     pub incarnation: u64,
     /// Where to listen.
     pub bind: SocketAddr,
-    /// Where others reach it, when that is another address.
+    /// The address peers use, if different from `bind`.
     pub advertise: Option<SocketAddr>,
     /// [`Config::seeds`].
     pub seeds: Vec<SocketAddr>,
-    /// Keys, and the file from which they come.
+    /// The keyring file and its keys.
     pub keys: (KeyFile, Keyring),
-    /// Whether it probes.
+    /// Prober or observer.
     pub role: Role,
 }
 
-/// Why the gossip did not start. Nothing runs.
+/// Failure to start gossip. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The address cannot be had; another program may hold it.
-    #[error("gossip port {address} cannot be had")]
+    /// The address cannot be bound; another program may be using it.
+    #[error("cannot bind gossip port {address}")]
     Bind {
-        /// Where.
+        /// The bind address.
         address: SocketAddr,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// Others would be told an address that is none.
-    #[error("{address} is no gossip address that others could reach: pass --advertise ip:port")]
+    /// The advertised address is unspecified or has port 0.
+    #[error("peers cannot reach gossip address {address}: pass --advertise ip:port")]
     Unreachable {
-        /// It.
+        /// The advertised address.
         address: SocketAddr,
     },
     /// The system's random source failed.
-    #[error("the system has no random numbers")]
+    #[error("the system's random source failed")]
     NoRandomness,
 }
 
-/// A node that runs: the program's end, the outputs, and the task to be joined.
+/// A running node.
 #[derive(Debug)]
 pub struct Running {
-    /// Commands to it.
+    /// Sends commands to the node.
     pub handle: Handle,
-    /// What it says.
+    /// Reports and membership changes.
     pub outputs: mpsc::Receiver<GossipOutput>,
     /// Ends after [`Handle::leave`], or when the handle is dropped.
     pub task: JoinHandle<()>,
-    /// Where others reach it.
+    /// The address peers use.
     pub advertise: SocketAddr,
 }
 
-/// Binds the socket and runs a node on it. To be called within a tokio runtime.
+/// Binds the socket and runs a node on it. Must be called within a tokio runtime.
 ///
 /// # Errors
-/// When the address cannot be had or told to others.
+/// If the address cannot be bound or advertised.
 pub async fn start(start: Start, clock: Clock) -> Result<Running, StartError> {
     let Start { name, incarnation, bind, advertise, seeds, keys: (file, keyring), role } = start;
     let refused = |source| StartError::Bind { address: bind, source };
@@ -188,13 +187,13 @@ pub async fn start(start: Start, clock: Clock) -> Result<Running, StartError> {
     Ok(Running { handle, outputs, task, advertise })
 }
 
-/// Milliseconds since 1970, as the system has it now.
+/// The wall clock in milliseconds since 1970.
 fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
     u64::try_from(since).unwrap_or(u64::MAX)
 }
 
-/// The gossip's port: datagrams, and connections that are taken and closed, by which others doubt a suspicion.
+/// The gossip port: a UDP socket, and a TCP listener that peers use to check a suspicion.
 #[derive(Debug)]
 pub(crate) struct Ports {
     pub(crate) socket: UdpSocket,
@@ -202,18 +201,17 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// Binds both to `address`. A port of 0 stands for any that is free for both; with a port that is given, the
-    /// datagrams alone are enough.
+    /// Binds both to `address`. Port 0 picks one that is free for both. With an explicit port, UDP alone is enough.
     pub(crate) async fn bind(address: SocketAddr) -> std::io::Result<Self> {
         let mut left = if address.port() == 0 { PORTS_TRIED } else { 1 };
         loop {
             left -= 1;
             let socket = UdpSocket::bind(address).await?;
-            // The system picked a port that no datagram socket holds, but a connection may.
+            // The port is free for UDP but may be in use for TCP.
             match listen(&socket) {
                 Ok(listener) => return Ok(Self { socket, listener: Some(listener) }),
                 Err(error) if left == 0 => {
-                    tracing::warn!(%error, "no TCP on the gossip's port: a suspicion of this node cannot be doubted by reaching it");
+                    tracing::warn!(%error, "cannot listen on TCP on the gossip port: peers that suspect this node cannot check it directly");
                     return Ok(Self { socket, listener: None });
                 }
                 Err(_) => {}
@@ -229,9 +227,8 @@ impl Ports {
     }
 }
 
-/// Runs `node` on `ports`. Returns the program's end, the outputs, and the task to be joined.
-/// `clock` must be the one whose `now` made the node; `keys` is the file of its keyring, if that may change. To be
-/// called within a tokio runtime.
+/// Runs `node` on `ports` and returns its handle, outputs and task. `clock` must be the one the node was created with.
+/// `keys` is the keyring file to watch, if any. Must be called within a tokio runtime.
 #[must_use]
 pub(crate) fn spawn(
     node: Node,
@@ -267,12 +264,12 @@ pub(crate) fn spawn(
     (Handle { commands, report, snapshot }, output_in, joined)
 }
 
-/// Has the keyring file looked at for as long as it is polled, and at once at SIGHUP.
+/// Watches the keyring file while polled, and checks it at once on SIGHUP.
 async fn follow(file: KeyFile, to: mpsc::Sender<Result<Keyring, KeyringError>>) {
     let (ask, asked) = std::sync::mpsc::channel();
     let thread = std::thread::Builder::new().name("keyring".to_owned());
     if let Err(error) = thread.spawn(move || look_after(file, &asked, &to)) {
-        tracing::error!(%error, "no thread to look at the keyring file: a changed one is taken at the next start");
+        tracing::error!(%error, "cannot start the keyring watcher thread: keyring changes need a restart");
         return;
     }
     let mut hangup = signal(SignalKind::hangup()).ok();
@@ -284,8 +281,8 @@ async fn follow(file: KeyFile, to: mpsc::Sender<Result<Keyring, KeyringError>>) 
     std::future::pending().await
 }
 
-/// Tells every new state of the keyring file, until nobody can ask any more. In a thread of its own: the node's task must not wait
-/// for a disk, and is not woken while nothing changes.
+/// Sends each new version of the keyring file until the channel closes. Runs in its own thread, so the node's task
+/// neither blocks on disk nor wakes while nothing changes.
 fn look_after(
     mut file: KeyFile,
     asked: &std::sync::mpsc::Receiver<()>,
@@ -306,7 +303,7 @@ fn listen(socket: &UdpSocket) -> std::io::Result<TcpListener> {
     TcpListener::from_std(listener)
 }
 
-/// Takes one connection, which is closed by being dropped.
+/// Accepts one connection and closes it.
 async fn accept(listener: Option<&TcpListener>) {
     match listener {
         Some(listener) => drop(listener.accept().await),
@@ -314,8 +311,8 @@ async fn accept(listener: Option<&TcpListener>) {
     }
 }
 
-/// Whether the machine behind a member takes a connection in the time that a question has. The first answer decides: one
-/// that refuses has no such process any more.
+/// Whether the member accepts a TCP connection within the timeout. The first result decides, since a refusal means the
+/// process is gone.
 async fn takes_a_connection(to: SocketAddr) -> bool {
     let mut tries: JoinSet<bool> = JoinSet::new();
     for after in QUESTION_TRIES {
@@ -347,7 +344,7 @@ struct Task {
 
 impl Task {
     async fn run(mut self, mut commands: mpsc::Receiver<Command>, mut report: watch::Receiver<Option<OwnReport>>) {
-        // One byte more than is taken: a longer datagram shows.
+        // One extra byte, to detect oversized datagrams.
         let mut buffer = [0_u8; MAX_DATAGRAM + 1];
         let mut renewed: Option<Instant> = None;
         loop {
@@ -393,12 +390,12 @@ impl Task {
     fn keyring(&mut self, read: Result<Keyring, KeyringError>) {
         match read {
             Ok(keyring) => {
-                tracing::info!(keys = ?keyring, "keyring read anew; the first key seals from now on");
+                tracing::info!(keys = ?keyring, "keyring reloaded; encrypting with its first key");
                 self.step(Event::Keyring(keyring));
             }
             Err(error) => {
                 self.node.counters_mut().keyrings_refused += 1;
-                tracing::error!(%error, "the changed keyring is refused; the keys before it stand");
+                tracing::error!(%error, "changed keyring rejected; keeping the previous keys");
             }
         }
     }
@@ -443,7 +440,7 @@ impl Task {
         }
     }
 
-    /// The last words may wait for the socket: there is nobody to send them again.
+    /// Waits for the socket when sending the final datagrams, since they will not be retransmitted.
     async fn leave(&mut self) {
         for effect in self.node.handle(Event::Leave, self.clock.now()) {
             if let Effect::Send { to, bytes } = effect {

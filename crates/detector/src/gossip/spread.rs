@@ -1,7 +1,7 @@
-//! Which reports are news and are passed on, and what a report plus the digests after it come to.
+//! Deduplicates received reports, resolves digests and decides what to relay.
 //!
-//! Owns, per vantage, the last full report and the newest digest. Refuses what is older than what is known,
-//! reports in our own name, and digests of states that we do not hold (they are passed on, not believed).
+//! Keeps each vantage's last full report and newest digest. Stale reports and reports in our own name are ignored. A
+//! digest that cannot be resolved is relayed but not delivered.
 
 use crate::gossip::identity::{Id, Role};
 use crate::gossip::report::{Parsed, ReportIn, Unread, decode};
@@ -11,10 +11,10 @@ use std::convert::Infallible;
 use std::sync::mpsc::Sender;
 use tidegate_domain::Name;
 
-/// Vantages remembered at once: far above any fleet; more can only come from a holder of the key gone wrong.
+/// Maximum vantages tracked. Far above any fleet; only a misbehaving key holder could exceed it.
 const VANTAGES_MAX: usize = 4096;
 
-/// foca is given nothing to pass on: whoever hears a report from its own vantage passes it on once ([`crate::gossip::pass`]).
+/// foca never rebroadcasts reports. A prober that receives one first-hand relays it once ([`crate::gossip::pass`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Nothing {}
 impl Invalidates for Nothing {
@@ -23,27 +23,28 @@ impl Invalidates for Nothing {
     }
 }
 
-/// What came of a broadcast.
+/// The result of receiving a broadcast.
 #[derive(Debug)]
 pub(crate) enum Heard {
-    /// A report that is fresh now.
+    /// A new report to deliver.
     Report(ReportIn),
-    /// News that came from its own vantage, as bytes: pass it on.
+    /// The bytes of a new first-hand report, to relay.
     Pass(Vec<u8>),
-    /// A digest of states that are not held here.
+    /// A digest whose full report is not held here.
     Unresolved,
-    /// Bytes that are no report.
+    /// Bytes that could not be decoded.
     Unread(Unread),
 }
 
-/// So many new reports under an earlier number, and none under the present one between them, come of no process that ended:
-/// the vantage's machine was replaced, and the clock of the old one was ahead.
+/// After this many consecutive new reports with a lower incarnation, assume the vantage's host was replaced and the old
+/// host's clock was ahead.
 const REPLACED_AFTER: u8 = 30;
 
 #[derive(Debug, Clone)]
 struct Known {
     incarnation: u64,
-    /// Sequence of the newest report of an earlier number, and how many came since the last of this one.
+    /// Sequence of the newest report with a lower incarnation, and how many arrived since the last one of the current
+    /// incarnation.
     earlier: (u64, u8),
     full: Option<Parsed>,
     digest: Option<Parsed>,
@@ -53,7 +54,7 @@ struct Known {
 #[derive(Debug)]
 pub(crate) struct ReportSpread {
     own: Name,
-    /// A prober passes on; a server is where reports end.
+    /// True for probers. Servers do not relay.
     passes: bool,
     known: BTreeMap<Name, Known>,
     heard: Sender<Heard>,
@@ -64,7 +65,7 @@ impl ReportSpread {
         Self { own, passes: role == Role::Prober, known: BTreeMap::new(), heard }
     }
 
-    /// Whether `parsed` is news.
+    /// Stores `parsed` and returns whether it was new.
     fn learn(&mut self, parsed: &Parsed) -> bool {
         if !self.known.contains_key(&parsed.vantage) && self.known.len() >= VANTAGES_MAX {
             return false;
@@ -104,13 +105,13 @@ impl ReportSpread {
         let newest = known.digest.as_ref().max_by_sequence(known.full.as_ref());
         let outcome = match (&known.full, newest) {
             (Some(full), Some(newest)) if full.hash == newest.hash && full.revision == newest.revision => {
-                // A full report that arrives after its digest is news although its number is lower.
+                // A full report that arrives after its digest is new even though its sequence is lower.
                 let news = newest.sequence > last || before != Some(full.hash);
                 news.then(|| Heard::Report(report_of(full, newest)))
             }
             _ => Some(Heard::Unresolved),
         };
-        // The receiver lives in the same node; it goes only when the node goes.
+        // The receiver is owned by the same node, so this cannot fail.
         if let Some(heard) = outcome {
             let _ = self.heard.send(heard);
         }
@@ -143,7 +144,7 @@ fn report_of(full: &Parsed, newest: &Parsed) -> ReportIn {
 
 impl BroadcastHandler<Id> for ReportSpread {
     type Key = Nothing;
-    // A bad report must not cost the datagram's other content: it is counted, never an error.
+    // A bad report is only counted, so the rest of the datagram is still processed.
     type Error = Infallible;
 
     fn receive_item(&mut self, data: &[u8], sender: Option<&Id>) -> Result<Option<Nothing>, Infallible> {
@@ -157,7 +158,7 @@ impl BroadcastHandler<Id> for ReportSpread {
         let Some(sender) = sender.filter(|_| parsed.vantage != self.own) else { return Ok(None) };
         let first_hand = *sender.name == *parsed.vantage.as_str();
         if self.learn(&parsed) && first_hand && self.passes {
-            // The receiver lives in the same node; it goes only when the node goes.
+            // The receiver is owned by the same node, so this cannot fail.
             let _ = self.heard.send(Heard::Pass(data.to_vec()));
         }
         Ok(None)

@@ -1,7 +1,7 @@
-//! Runs of equal bytes in few: what a vantage of a large fleet says of the thousands of targets that it does not probe.
+//! Run-length encoding for vantage reports, which in a large fleet list thousands of unprobed targets.
 //!
-//! A byte below 128 stands before so many bytes and one, as they are; one from 128 on stands before a byte that comes 126
-//! times less than it says. Refuses to make more out of a text than its reader asks for.
+//! A control byte `n` below 128 is followed by `n + 1` literal bytes. From 128 up, it is followed by one byte repeated
+//! `n - 126` times. Decoding rejects output longer than the caller expects.
 
 const PLAIN_MAX: usize = 128;
 const RUN_MIN: usize = 2;
@@ -13,7 +13,7 @@ pub(crate) fn squeeze(bytes: &[u8]) -> Vec<u8> {
     let mut at = 0;
     while at < bytes.len() {
         let run = bytes[at..].iter().take(RUN_MAX).take_while(|b| **b == bytes[at]).count();
-        // A run of two within plain bytes saves nothing.
+        // A run of two between literals saves nothing.
         if run > RUN_MIN || (run == RUN_MIN && plain.is_empty()) {
             put_plain(&mut out, &bytes[plain]);
             out.extend([(run + 126) as u8, bytes[at]]);
@@ -34,7 +34,7 @@ fn put_plain(out: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-/// None unless `text` comes to exactly `length` bytes.
+/// Returns `None` unless `text` decodes to exactly `length` bytes.
 pub(crate) fn expand(mut text: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(length);
     while let Some((first, rest)) = text.split_first() {

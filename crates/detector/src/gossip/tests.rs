@@ -1,4 +1,4 @@
-//! A network in virtual time, and the tests on it.
+//! Gossip tests, run on a simulated network in virtual time.
 
 mod corpus;
 mod defect;

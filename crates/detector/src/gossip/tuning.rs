@@ -1,6 +1,4 @@
-//! How foca is set.
-//!
-//! Owns its lengths and counts, the same for every member; refuses what follows from a member's own way, see `probing`.
+//! foca's settings, which are the same for every member. Per-member timeouts are in `probing`.
 
 use crate::gossip::probing::ASK_FLOOR;
 use crate::gossip::seal::{MAX_DATAGRAM, OVERHEAD};
@@ -13,19 +11,18 @@ pub(crate) const PROBE_PERIOD: Millis = Millis(500);
 const SUSPECT_TO_DOWN: Duration = Duration::from_secs(2);
 pub(crate) const GOSSIP_EVERY: Duration = Duration::from_millis(100);
 const ANNOUNCE_DOWN_EVERY: Duration = Duration::from_secs(5);
-/// Total sendings of one update, not rounds: foca's own choice of 6 for 32 members leaves some untold for 30 s.
+/// Total transmissions of an update, not rounds. foca's default of 6 for 32 members leaves some uninformed for 30 s.
 const MAX_TRANSMISSIONS: u8 = 15;
 const FANOUT: usize = 3;
-/// A down member is remembered this long. Longer splits are healed by the seeds.
+/// How long a down member is remembered. Longer partitions heal through the seeds.
 const REMEMBER_DOWN: Duration = Duration::from_secs(3600);
 
-/// foca's own settings.
 pub(crate) fn foca_config() -> foca::Config {
     let some = |n: usize| NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN);
     let every = |frequency, n| Some(PeriodicParams { frequency, num_members: some(n) });
     foca::Config {
         probe_period: Duration::from_millis(PROBE_PERIOD.0),
-        // foca knows one for all members; how long each has is `probing`'s affair.
+        // foca has one timeout for all members; `probing` adjusts it per member.
         probe_rtt: Duration::from_millis(ASK_FLOOR.0),
         num_indirect_probes: some(FANOUT),
         max_transmissions: NonZeroU8::new(MAX_TRANSMISSIONS).unwrap_or(NonZeroU8::MIN),

@@ -1,11 +1,11 @@
-//! The sealed content of a datagram, version 2: foca's header in as few bytes as say it, then updates or a broadcast.
+//! Datagram content, version 2: a compact form of foca's header, followed by updates or a broadcast.
 //!
-//! Owns that form. The receiver is not in it: the seal names it. Nor is the sender, for a receiver that knows it: the
-//! seal's nonce names it by its hash. Refuses forms that say the same in other bytes.
+//! The envelope identifies the receiver, and also the sender if the receiver knows it. Non-canonical encodings are
+//! rejected.
 //!
-//! The first byte holds the message's tag and four flags: [`WHOLE`] (the sender's identity and wall clock follow),
-//! [`INCARNATION`] (foca's, unless 0), [`REST`] (updates or a broadcast, unless there are none), and one that is not used.
-//! Updates stand to the end of the content, uncounted.
+//! The first byte holds the message tag and four flags: [`WHOLE`] (the sender's identity and wall clock follow),
+//! [`INCARNATION`] (foca's incarnation follows; omitted if 0), [`REST`] (updates or a broadcast follow), and one
+//! unused. Updates run to the end of the content, with no count.
 
 use crate::gossip::identity::{
     BROADCAST, CodecError, FIRST_PLAIN, Id, LAST_TAG, get_id, get_number, put_id, put_number, state_of, state_tag,
@@ -17,18 +17,18 @@ const TAG: u8 = 0x0f;
 const WHOLE: u8 = 0x10;
 const INCARNATION: u8 = 0x20;
 const REST: u8 = 0x40;
-/// Stands where an identity would begin: a prober without a name and with an IPv4 address, which nobody is.
+/// Marks a hash in place of an identity. It would encode a nameless IPv4 prober, which is invalid.
 const BY_HASH: u8 = 0;
 
-/// Somebody, as a content calls him.
+/// A reference to a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Named {
     Whole(Id),
-    /// [`Id::hash`], for those that know him.
+    /// [`Id::hash`], for receivers that know the member.
     Hash(u64),
 }
 
-/// What is said of a member.
+/// A membership update.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Update {
     pub(crate) who: Named,
@@ -36,11 +36,11 @@ pub(crate) struct Update {
     pub(crate) state: State,
 }
 
-/// What stands behind the message.
+/// The data after the message header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Rest<'a> {
     Updates(Vec<Update>),
-    /// As foca writes it.
+    /// In foca's encoding.
     Broadcast(&'a [u8]),
 }
 
@@ -49,13 +49,13 @@ pub(crate) enum Rest<'a> {
 pub(crate) struct Content<'a> {
     /// The sender and its wall clock in milliseconds since 1970, for a receiver that may not know it.
     pub(crate) whole: Option<(Id, u64)>,
-    /// The sender's.
+    /// The sender's foca incarnation.
     pub(crate) incarnation: u16,
-    /// Of the message, see [`crate::gossip::identity::tag_of`].
+    /// See [`crate::gossip::identity::tag_of`].
     pub(crate) tag: u8,
     /// A probe's number; 0 in a message that has none.
     pub(crate) number: u8,
-    /// Somebody else, in the messages of an indirect probe.
+    /// The third member in an indirect probe.
     pub(crate) about: Option<Named>,
     pub(crate) rest: Rest<'a>,
 }
@@ -78,7 +78,7 @@ fn get_named(bytes: &mut &[u8]) -> Result<Named, CodecError> {
     get_id(bytes).map(Named::Whole)
 }
 
-/// Whether a message of this tag has a number, and whether it tells of somebody else.
+/// Whether a message with this tag has a probe number, and whether it refers to a third member.
 fn has(tag: u8) -> (bool, bool) {
     (tag < FIRST_PLAIN, (2..FIRST_PLAIN).contains(&tag))
 }

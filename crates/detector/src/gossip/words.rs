@@ -1,6 +1,4 @@
-//! What is said to a node, and what it says and wants.
-//!
-//! Owns the types at the machine's door. Refuses to do anything: [`crate::gossip::Node`] does.
+//! The configuration, input events and effects of a [`crate::gossip::Node`].
 
 use crate::gossip::identity::Role;
 use crate::gossip::keyring::Keyring;
@@ -8,12 +6,12 @@ use crate::gossip::report::{OwnReport, ReportIn};
 use std::net::SocketAddr;
 use tidegate_domain::Name;
 
-/// What a node is told at its start.
+/// A node's startup configuration.
 #[derive(Debug)]
 pub struct Config {
     /// Name of the vantage or server, unique in the fleet.
     pub name: Name,
-    /// The number of this start, by [`crate::gossip::next_start`]: else the others may take its datagrams for replays.
+    /// This start's number, from [`crate::gossip::next_start`]. Otherwise peers may treat its datagrams as replays.
     pub incarnation: u64,
     /// The wall clock now, milliseconds since 1970; later by [`Event::Clock`].
     pub wall_ms: u64,
@@ -23,74 +21,74 @@ pub struct Config {
     pub seeds: Vec<SocketAddr>,
     /// Shared keys.
     pub keyring: Keyring,
-    /// Whether it probes.
+    /// Prober or observer.
     pub role: Role,
-    /// 32 bytes from the system's random source; what sets this start apart and choices of peers follow from it.
+    /// 32 bytes from the system's random source. Seeds the identity's salt and the choice of peers.
     pub seed: [u8; 32],
 }
 
-/// What can happen to a node.
+/// An input to a node.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// A deadline has come, or nothing has.
+    /// Fires any timers that are due.
     Tick,
     /// A datagram arrived.
     Datagram {
-        /// From where, as the system says; anybody can write any address there.
+        /// The source address, which can be spoofed.
         from: SocketAddr,
-        /// What.
+        /// The datagram.
         bytes: &'a [u8],
     },
-    /// The prober's newest view. See [`crate::gossip::Node::publish_report`] for one that must not fail silently.
+    /// The prober's latest report. Use [`crate::gossip::Node::publish_report`] to see errors.
     Publish(OwnReport),
-    /// The seeds are these from now on; new ones are announced to at once.
+    /// Replaces the seeds. New ones are announced to at once.
     Seeds(Vec<SocketAddr>),
-    /// The wall clock says this, in milliseconds since 1970. It may have been set since the last word: who is new is met
-    /// only where both clocks agree to a quarter of an hour.
+    /// Updates the wall clock, in milliseconds since 1970. A new peer is only accepted if both clocks agree to within
+    /// 15 minutes.
     Clock(u64),
-    /// The keys are these from now on.
+    /// Replaces the keys.
     Keyring(Keyring),
     /// The answer to [`Effect::Confirm`]. It may come late or never.
     Confirmed {
-        /// The number of the question.
+        /// The number of the check.
         number: u64,
-        /// Whether the member's machine took the connection.
+        /// Whether the member accepted the connection.
         reached: bool,
     },
-    /// Tell the others that this node goes. Nothing is sent after it.
+    /// Notifies peers that this node is leaving. Nothing is sent afterwards.
     Leave,
 }
 
-/// What a node wants done.
+/// An action the node asks its caller to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send a datagram; losing it is allowed.
     Send {
-        /// Where to.
+        /// The destination.
         to: SocketAddr,
         /// The sealed bytes, at most [`crate::gossip::MAX_DATAGRAM`].
         bytes: Vec<u8>,
     },
-    /// Try TCP connections to the member's gossip address, at [`crate::gossip::QUESTION_TRIES`], and say within 500 ms what the
-    /// first answer was, by [`Event::Confirmed`]. Without an answer the suspicion ends at its time.
+    /// Open TCP connections to the member's gossip address at [`crate::gossip::QUESTION_TRIES`], and report the first
+    /// result within 500 ms with [`Event::Confirmed`]. Without a result the suspicion expires on time.
     Confirm {
-        /// Where to.
+        /// The member's gossip address.
         to: SocketAddr,
-        /// Names the question.
+        /// Identifies the check.
         number: u64,
     },
-    /// Hand this out.
+    /// Deliver this to the program.
     Output(GossipOutput),
 }
 
-/// What a node says to its program.
+/// An output for the program that runs the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GossipOutput {
     /// A vantage's newest report, digests resolved. Stamp it with the time of arrival.
     Report(ReportIn),
-    /// There is a path to this member. A fact about the path only.
+    /// This member is reachable. Describes the path only.
     MemberUp(Name),
-    /// The members see no path to this member. A fact about the path only: says nothing about any target.
+    /// No member can reach this one. Describes the path only, not any target.
     MemberDown(Name),
 }
 
@@ -99,23 +97,23 @@ pub enum GossipOutput {
 pub struct MemberInfo {
     /// Name of the vantage or server.
     pub name: Name,
-    /// Where it is reached.
+    /// Its gossip address.
     pub addr: SocketAddr,
-    /// Whether it probes.
+    /// Prober or observer.
     pub role: Role,
-    /// Its probe failed lately and it has not answered yet.
+    /// A recent probe failed and it has not refuted the suspicion yet.
     pub suspect: bool,
     /// Start of its process, milliseconds since 1970, plus one per rejoin.
     pub generation: u64,
 }
 
-/// Why a report was not published. Nothing changed; the last report stands.
+/// Failure to publish a report. The previous report stays current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
     /// It does not fit one datagram. Retrying does not help: assign fewer targets.
     #[error("a report on {targets} targets does not fit one datagram")]
     TooManyTargets {
-        /// How many it speaks of.
+        /// Number of targets in the report.
         targets: usize,
     },
 }

@@ -1,6 +1,5 @@
-//! What is asked of the targets in one way: their health checks, or their user paths.
-//!
-//! Owns the schedule of that and a judge for each target. Refuses to say what the two come to together: the machine does.
+//! The schedule and per-target state for one kind of probe: health checks or user paths. The state machine combines the
+//! two.
 
 use crate::probe::judge::{Judge, Outcome, Tuning};
 use crate::probe::list::{List, Target};
@@ -8,17 +7,17 @@ use crate::probe::schedule::Schedule;
 use std::collections::BTreeMap;
 use tidegate_domain::{Cause, Check, Millis, Mono, TargetState};
 
-/// What a probe asks of its target.
+/// The kind of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Asked {
-    /// Its health check.
+    /// The target's health check.
     Health,
-    /// What people do: [`Check::user_path`].
+    /// A request like a real user's: [`Check::user_path`].
     UserPath,
 }
 
 impl Asked {
-    /// The word in logs.
+    /// The name used in logs.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -28,15 +27,15 @@ impl Asked {
     }
 }
 
-/// One target, asked in this way.
+/// One target's state for one kind of probe.
 #[derive(Debug)]
 pub(crate) struct Slot {
-    /// None: it is not asked so.
+    /// `None` if the target gets no probes of this kind.
     check: Option<Check>,
     pub(crate) judge: Judge,
     pub(crate) running: bool,
     pub(crate) probes: usize,
-    /// How its newest failure ended.
+    /// Cause of the latest failure.
     pub(crate) cause: Option<Cause>,
 }
 
@@ -55,7 +54,7 @@ impl Slot {
             self.judge.not_asked(check);
         }
     }
-    /// Takes a result; whether it was failing and is no more.
+    /// Records a result. Returns true if the target was failing and no longer is.
     pub(crate) fn take(&mut self, outcome: Outcome, tuning: &Tuning) -> bool {
         let failed = self.judge.state() == TargetState::Failing;
         let changed = self.check.as_ref().is_some_and(|check| self.judge.take(outcome, check, tuning));
@@ -71,7 +70,7 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// This line for the next list. A target that stands in both and is asked the same keeps what is known of it.
+    /// Builds the probe set for a new list. A target that is in both lists with the same check keeps its state.
     pub(crate) fn switch(&self, asked: Asked, old: &List, new: &List, now: Mono) -> Self {
         let by_name: BTreeMap<&str, usize> =
             old.targets.iter().enumerate().map(|(i, t)| (t.endpoint.as_str(), i)).collect();
@@ -91,18 +90,18 @@ impl Line {
         Self { schedule: Schedule::new(&intervals, now), slots }
     }
 
-    /// Of those that are asked.
+    /// The shortest interval among probed targets.
     pub(crate) fn shortest_interval(&self) -> Option<Millis> {
         self.slots.iter().filter_map(|slot| slot.check.as_ref()).map(|check| check.interval).min()
     }
 
-    /// What was found against targets is forgotten; whether there was anything.
+    /// Clears slow and failing states. Returns whether there were any.
     pub(crate) fn forget(&mut self) -> bool {
         self.slots.iter_mut().filter_map(|slot| slot.judge.forget().then_some(())).count() > 0
     }
 }
 
-/// Whether both stand at one place, and what [`Slot::check`] leaves out is the same too.
+/// Whether both have the same address and agree on what [`Slot::check`] omits.
 fn is_same(asked: Asked, a: &Target, b: &Target) -> bool {
     let header = |t: &Target| t.check.user_path.as_ref().and_then(|user| user.header.clone());
     (&a.host, a.port) == (&b.host, b.port) && (asked == Asked::Health || header(a) == header(b))

@@ -1,4 +1,4 @@
-//! The list as the servers hand it to one vantage: the other end of [`crate::probe::List`].
+//! Builds the target list that servers send to a vantage. [`crate::probe::List`] is the receiving side.
 
 use crate::probe::list::DISCOVERED_HOST;
 use tidegate_domain::{CheckKind, Discovered, Fleet, Millis, ProviderApi};
@@ -7,17 +7,17 @@ use tidegate_proto::v1::{Check, GrpcCheck, HttpCheck, ReferenceHost, Target, Tar
 /// Version of `TargetList`.
 const FORMAT: u32 = 1;
 
-/// What one vantage probes (the kernel assigns it).
+/// The targets that the planner assigns to one vantage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Assignment {
-    /// By region: the endpoints there. Regions beyond its end are not probed.
+    /// Per region, whether its endpoints are probed. Missing entries mean no.
     pub regions: Vec<bool>,
-    /// By position in [`Fleet::apis`]: that provider's API. What is beyond its end is not probed.
+    /// Per entry of [`Fleet::apis`], whether that provider's API is probed. Missing entries mean no.
     pub apis: Vec<bool>,
 }
 
-/// The list of `fleet` for one vantage: the endpoints, then the providers' APIs, called `api/PROVIDER` as no endpoint can be.
-/// `servers` are gossip addresses besides those of the fleet's vantages.
+/// Builds one vantage's list: the endpoints, then the provider APIs, named `api/PROVIDER` (which no endpoint can be).
+/// `servers` are gossip addresses in addition to the vantages'.
 #[must_use]
 pub fn handout(fleet: &Fleet, mine: &Assignment, servers: &[String], discovered: &Discovered) -> TargetList {
     let references = fleet.references.iter().map(|r| ReferenceHost {

@@ -1,39 +1,37 @@
-//! The last results of one target: how often it fails, and how long a streak of failures must be to mean more than that.
+//! A target's recent results: its failure rate, and the streak length needed to call it failing.
 //!
-//! Owns the count, what is called erring and the chance of a streak. Refuses states and times.
-//!
-//! A probe that got no answer in time may have been lost on its way: it makes a streak likelier, but no target erring. What
-//! errs says so, or refuses.
+//! A timeout may be packet loss. It lengthens the required streak, but only explicit errors and refusals mark a target
+//! as intermittently failing.
 
-/// Results by which a target errs or does not.
+/// Number of results that decide whether a target is intermittent.
 const WINDOW: u32 = 20;
-/// What is known of its rate beside that: twenty results alone tell 45 % from 30 % badly.
+/// A longer window for the rate, since twenty results barely distinguish 45 % from 30 %.
 const LONG: u32 = 40;
-/// Fewer results say nothing.
+/// Minimum number of results for a rate.
 const KNOWN_MIN: u32 = 10;
-/// So many failures of the window begin to be called erring, and so many end it.
+/// Errors per window at which a target becomes intermittent, and at which it stops being so.
 const ERRS_FROM: u32 = 3;
 const ERRS_UNTIL: u32 = 1;
-/// Above 13 in 20 it fails rather than errs: of half the results, 13 or fewer of 20 fail in 94 of 100 windows.
+/// Above 13 failures in 20 a target is failing, not intermittent. At a 50 % rate, 94 of 100 windows have 13 or fewer.
 const ERRS_MOST: u32 = 13;
-/// One streak in so many is left to chance,
+/// A streak counts as an outage if its probability is below one in this many.
 const CHANCE: u64 = 1_000;
-/// but one so long accuses in any case, as it would where half of all fails.
+/// A streak this long always counts, as it would at a 50 % failure rate.
 const STREAK_MOST: u32 = 10;
 
 /// One target's last results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct History {
-    /// The newest in the lowest bit; set: it failed.
+    /// One bit per result, newest lowest. Set means failed.
     bits: u64,
-    /// Of these, those that failed by the target's own word.
+    /// The subset of failures that were explicit errors rather than timeouts.
     told: u64,
-    /// How many are known, 64 at most.
+    /// Number of results recorded, at most 64.
     known: u32,
     erring: bool,
 }
 
-/// Some results in a row.
+/// Counts over consecutive results.
 #[derive(Debug, Clone, Copy)]
 struct Stretch {
     known: u32,
@@ -43,7 +41,7 @@ struct Stretch {
 }
 
 impl History {
-    /// Takes a result: whether it failed, and if so by the target's own word.
+    /// Records whether a probe failed and, if so, whether with an explicit error.
     pub(crate) fn take(&mut self, failed: bool, told: bool) {
         self.bits = self.bits << 1 | u64::from(failed);
         self.told = self.told << 1 | u64::from(failed && told);
@@ -56,23 +54,23 @@ impl History {
         }
     }
 
-    /// Now and then it fails, and mostly it answers.
+    /// Whether the target mostly answers but sometimes returns errors.
     pub(crate) fn is_erring(&self) -> bool {
         self.erring
     }
 
-    /// Lately it answered often enough to err rather than fail.
+    /// Whether the recent success rate is high enough for intermittent rather than failing.
     pub(crate) fn answers_mostly(&self) -> bool {
         self.stretch(self.bits, 0, WINDOW).errs()
     }
 
-    /// It was called failing: what it is when it answers again is found anew.
+    /// Clears the intermittent flag when the target is marked failing, so it is reassessed on recovery.
     pub(crate) fn called_failing(&mut self) {
         self.erring = false;
     }
 
-    /// After so many failures in a row it fails and does not only err: `after`, or more where what went before the streak makes so
-    /// short a one likely. A single outage before explains nothing, nor do hardly any results.
+    /// The streak length that marks the target failing: `after`, or more if the earlier failure rate makes such a
+    /// streak likely. One earlier outage, or too few results, does not raise it.
     pub(crate) fn needed(&self, after: u8) -> u32 {
         let streak = self.bits.trailing_ones();
         let of = |length| {
@@ -83,7 +81,7 @@ impl History {
         of(WINDOW).max(of(LONG)).max(u32::from(after))
     }
 
-    /// `length` results of `bits` at most, without the newest `skip`.
+    /// Counts over up to `length` results of `bits`, skipping the newest `skip`.
     fn stretch(&self, bits: u64, skip: u32, length: u32) -> Stretch {
         let known = self.known.saturating_sub(skip).min(length);
         let bits = bits.checked_shr(skip).unwrap_or(0) & ((1 << known) - 1);
@@ -92,13 +90,13 @@ impl History {
 }
 
 impl Stretch {
-    /// Enough is known, and most of it is no failure.
+    /// Whether there are enough results and the failure rate is low enough.
     fn errs(&self) -> bool {
         self.known >= KNOWN_MIN && self.failed * WINDOW <= self.known * ERRS_MOST
     }
 
-    /// The shortest streak that one in [`CHANCE`] would be, if results failed at this rate, one by one. One result and one
-    /// failure are added: the rate is of few, and may be a little more.
+    /// The shortest streak with probability below one in [`CHANCE`], assuming independent failures at this rate. One
+    /// extra failure is added because the sample is small.
     fn unlikely_after(&self) -> u32 {
         let (failed, known) = (u64::from(self.failed) + 1, u64::from(self.known) + 1);
         (1..STREAK_MOST).find(|n| CHANCE * failed.pow(*n) < known.pow(*n)).unwrap_or(STREAK_MOST)

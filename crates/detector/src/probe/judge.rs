@@ -1,22 +1,22 @@
-//! From single results to one target's state as this vantage sees it.
+//! Turns individual probe results into one target's state as this vantage sees it.
 //!
-//! Owns the streak rule, the target's own round-trip baseline and the time-out that follows from it. Has no
-//! clock and makes no verdict: a state is one vantage's view. What is slow and what errs now and then is one state.
+//! Covers the streak rule, the round-trip baseline and the timeout derived from it. Slow answers and intermittent
+//! errors map to the same state.
 
 use crate::probe::history::History;
 use tidegate_domain::{Check, CheckKind, Millis, RttClass, TargetState};
 
-/// What one probe came to.
+/// The result of one probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// A good answer after so many microseconds.
+    /// A successful answer.
     Answered {
         /// From the start of the connection to the status line.
         rtt_us: u64,
     },
     /// Refused, or an error.
     Failed,
-    /// No whole answer in time.
+    /// No complete answer before the timeout.
     Silent,
 }
 impl Outcome {
@@ -28,7 +28,7 @@ impl Outcome {
 /// Limits that hold for all targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tuning {
-    /// Added to three baselines to make the time-out: the least a target is given.
+    /// Added to three times the baseline to get the timeout, and so also its minimum.
     pub margin: Millis,
     /// An answer faster than this is never slow.
     pub slow_floor: Millis,
@@ -42,36 +42,36 @@ impl Default for Tuning {
 /// Answers needed before the baseline is trusted.
 const BASELINE_AFTER: u32 = 8;
 
-/// One target's memory.
+/// Tracks one target's state and latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Judge {
     state: TargetState,
     failed: u8,
     slow: u8,
     well: u8,
-    /// Probes in a row that could not be made.
+    /// Consecutive probes that could not be sent.
     unasked: u8,
     history: History,
     samples: u32,
     baseline_us: u64,
     smooth_us: u64,
-    /// Round trip of the way alone, from the opening of connections; 0 before the first.
+    /// Network round trip, measured from connection setup. 0 before the first sample.
     way_us: u64,
 }
 
 impl Judge {
-    /// The state that stands.
+    /// The current state.
     pub(crate) fn state(&self) -> TargetState {
         self.state
     }
 
-    /// Whether what stands against it, if anything, are failures and not only slow answers.
+    /// Whether the target is failing or intermittent, as opposed to merely slow.
     pub(crate) fn fails(&self) -> bool {
         self.state == TargetState::Failing || self.history.is_erring()
     }
 
-    /// How long the next probe may take: three baselines and the margin, never over the check's own limit. The way
-    /// there is not the endpoint's fault: whatever the limit, the trips of a probe and the margin fit in.
+    /// Timeout for the next probe: three times the baseline plus the margin, capped at the check's timeout. It is
+    /// raised above that cap if needed to cover the network round trips and the margin.
     pub(crate) fn timeout(&self, check: &Check, tuning: &Tuning) -> Millis {
         let own = if self.samples < BASELINE_AFTER {
             check.timeout.0
@@ -81,7 +81,7 @@ impl Judge {
         Millis(own.max(self.way_of(check) + tuning.margin.0.min(check.timeout.0)))
     }
 
-    /// What the round trips of one probe take, in milliseconds.
+    /// Network time of one probe's round trips, in milliseconds.
     fn way_of(&self, check: &Check) -> u64 {
         let trips = match &check.kind {
             CheckKind::Tcp => 1,
@@ -90,8 +90,8 @@ impl Judge {
         trips * self.way_us / 1000
     }
 
-    /// Learns how far the target is; `opened_us` is how long a connection took to open. True where a probe that had
-    /// only as long as one had until now was too short for so long a way, and so says nothing of the target.
+    /// Records how long a connection took to open. Returns true if the previous timeout was too short for this
+    /// distance, so the probe says nothing about the target.
     pub(crate) fn reached(&mut self, opened_us: u64, check: &Check, tuning: &Tuning) -> bool {
         let (had, first) = (self.timeout(check, tuning), self.way_us == 0);
         self.way_us = if first { opened_us.max(1) } else { towards(self.way_us, opened_us, 4, 32) };
@@ -107,9 +107,9 @@ impl Judge {
         RttClass(u8::try_from(bits).unwrap_or(14).min(14))
     }
 
-    /// Takes a result; true when the state changed. One answer makes a target that was not seen yet Ok; that it fails takes
-    /// the whole streak as ever: at a start, too, one lost probe accuses nobody. Where it has erred before, a streak that its
-    /// errors explain accuses it of nothing else, and after a short one the first answer shows that it is not dead (decision 0069).
+    /// Records a result and returns true if the state changed. One answer makes an unseen target Ok, but failing always
+    /// takes a full streak, even at startup. For an intermittent target, a streak that its error rate explains does not
+    /// mark it failing, and the first answer after a short streak clears that state.
     pub(crate) fn take(&mut self, outcome: Outcome, check: &Check, tuning: &Tuning) -> bool {
         let slow = match outcome {
             Outcome::Answered { rtt_us } => self.measure(rtt_us, tuning),
@@ -139,8 +139,8 @@ impl Judge {
         before != self.state
     }
 
-    /// A probe could not be made. After as many in a row as make a target fail nothing is known of it any more: the last word
-    /// on it must not stand for ever.
+    /// Records a probe that could not be sent. After `unhealthy_after` in a row the target becomes unseen, so a stale
+    /// state does not persist.
     pub(crate) fn not_asked(&mut self, check: &Check) {
         self.unasked = self.unasked.saturating_add(1);
         if self.unasked >= check.unhealthy_after.max(1) {
@@ -150,8 +150,8 @@ impl Judge {
         }
     }
 
-    /// What was found against the target is forgotten, how far it is and what it usually takes is not; true where that changed
-    /// its state. It is judged anew as one that was not seen yet.
+    /// Clears streaks and history but keeps latency estimates. A slow or failing target becomes unseen; returns true in
+    /// that case.
     pub(crate) fn forget(&mut self) -> bool {
         (self.failed, self.slow, self.well) = (0, 0, 0);
         self.history = History::default();
@@ -162,8 +162,8 @@ impl Judge {
         accused
     }
 
-    /// Learns from an answer; true when it was slow. The baseline falls quickly and rises slowly, so that it
-    /// stays near the fast answers, and hardly follows slow ones, so that trouble does not become the norm.
+    /// Updates the latency estimates and returns true if the answer was slow. The baseline falls quickly and rises
+    /// slowly, and barely follows slow answers, so degradation does not become the norm.
     fn measure(&mut self, rtt_us: u64, tuning: &Tuning) -> bool {
         let trusted = self.samples >= BASELINE_AFTER;
         let slow = trusted && rtt_us > 3 * self.baseline_us && rtt_us > tuning.slow_floor.0 * 1000;
@@ -178,7 +178,7 @@ impl Judge {
     }
 }
 
-/// One `down`th of the way down, or one `up`th of the way up.
+/// Moves `from` towards `to` by 1/`down` of the gap when falling, or 1/`up` when rising.
 fn towards(from: u64, to: u64, down: u64, up: u64) -> u64 {
     if to < from { from - (from - to).div_ceil(down) } else { from + (to - from) / up }
 }

@@ -1,22 +1,21 @@
-//! The list of targets as a prober takes it from the wire.
-//!
-//! Owns the checks at the border. Refuses lists of another format or with values out of bounds, whole.
+//! Validates the target list received from a server. A list in another format or with any value out of range is
+//! rejected entirely.
 
 use std::net::SocketAddr;
 use tidegate_domain::{Check, CheckKind, Millis, Revision, UserPath};
 use tidegate_proto::v1;
 
-/// What one report can speak of.
+/// Maximum targets in one report.
 const TARGETS_MAX: usize = Check::TARGETS_MAX;
 
-/// A checked list. The position of a target is its index in reports.
+/// A validated target list. A target's position is its index in reports.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct List {
-    /// Of the fleet that the list was made from.
+    /// Revision of the fleet configuration that the list was built from.
     pub revision: Revision,
-    /// In index order; those of other vantages stand here too.
+    /// In index order, including targets assigned to other vantages.
     pub targets: Vec<Target>,
-    /// Hosts outside the fleet, by which the vantage knows that it is connected.
+    /// Hosts outside the fleet, used to check the vantage's own connectivity.
     pub references: Vec<Reference>,
     /// Gossip addresses of the fleet's members.
     pub peers: Vec<SocketAddr>,
@@ -46,7 +45,7 @@ pub struct Target {
     pub host: String,
     /// TCP port, not 0.
     pub port: u16,
-    /// How, within the bounds of [`Check`].
+    /// The check, within the bounds of [`Check`].
     pub check: Check,
     /// Whether this vantage probes it.
     pub assigned: bool,
@@ -65,13 +64,13 @@ pub struct Reference {
     pub network: String,
 }
 
-/// Why a list was refused. The list in use stays in use.
+/// Reason a list was rejected. The current list stays in use.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
     /// Another version of the message.
     #[error("the list has format {0}, this program reads 1")]
     Format(u32),
-    /// No hash.
+    /// The revision has the wrong length.
     #[error("the list's revision has {0} bytes instead of 32")]
     Revision(usize),
     /// Over the limit.
@@ -87,7 +86,7 @@ pub enum ListError {
 
 impl TryFrom<&v1::TargetList> for List {
     type Error = ListError;
-    /// Checks the whole list. Peers that are no `ip:port` are left out: see [`peers_left_out`].
+    /// Validates the whole list. Peers that are not `ip:port` are skipped; see [`peers_left_out`].
     fn try_from(wire: &v1::TargetList) -> Result<Self, ListError> {
         if wire.format != 1 {
             return Err(ListError::Format(wire.format));
@@ -104,7 +103,7 @@ impl TryFrom<&v1::TargetList> for List {
     }
 }
 
-/// The peers of `wire` that a [`List`] does not hold, for they are no `ip:port`: worth a word in a log.
+/// The peers in `wire` that [`List`] skips because they are not `ip:port`, for logging.
 pub fn peers_left_out(wire: &v1::TargetList) -> impl Iterator<Item = &str> {
     wire.peers.iter().map(String::as_str).filter(|peer| peer.parse::<SocketAddr>().is_err())
 }
@@ -112,7 +111,7 @@ pub fn peers_left_out(wire: &v1::TargetList) -> impl Iterator<Item = &str> {
 fn target(wire: &v1::Target) -> Result<Target, ListError> {
     let bad = |why| ListError::Target(wire.endpoint.clone(), why);
     let check = wire.check.as_ref().ok_or_else(|| bad("no check"))?;
-    let kind = match check.kind.as_ref().ok_or_else(|| bad("no kind of check that this program knows"))? {
+    let kind = match check.kind.as_ref().ok_or_else(|| bad("unknown kind of check"))? {
         v1::check::Kind::Tcp(v1::TcpCheck {}) => CheckKind::Tcp,
         v1::check::Kind::Http(asked) => {
             let (path, tls, host) = http(asked).map_err(bad)?;
@@ -120,7 +119,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
         }
         v1::check::Kind::Grpc(v1::GrpcCheck { service, tls, host }) => {
             if !Check::is_sendable(service) || !Check::is_sendable(host) {
-                return Err(bad("gRPC service and host hold no spaces or control characters"));
+                return Err(bad("gRPC service and host must not contain spaces or control characters"));
             }
             let host = Some(host.clone()).filter(|host| !host.is_empty());
             CheckKind::Grpc { service: service.clone(), tls: *tls, host }
@@ -131,7 +130,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
     let streak = |n: u32| u8::try_from(n.max(1)).map_err(|_| bad("streaks must lie between 1 and 255"));
     let port = u16::try_from(wire.port).ok().filter(|port| *port != 0).ok_or_else(|| bad("bad port"))?;
     if wire.host.is_empty() || !Check::is_sendable(&wire.host) {
-        return Err(bad("a host holds no spaces or control characters, and is not empty"));
+        return Err(bad("the host must not be empty or contain spaces or control characters"));
     }
     let sample: Result<Vec<SocketAddr>, _> = wire.sample.iter().map(|address| address.parse()).collect();
     Ok(Target {
@@ -154,7 +153,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
 /// Path, TLS and the host to send.
 fn http(v1::HttpCheck { path, tls, host }: &v1::HttpCheck) -> Result<(String, bool, Option<String>), &'static str> {
     if !path.starts_with('/') || !Check::is_sendable(path) || !Check::is_sendable(host) {
-        return Err("path must start with `/`; path and host hold no spaces or control characters");
+        return Err("path must start with `/`; path and host must not contain spaces or control characters");
     }
     Ok((path.clone(), *tls, Some(host.clone()).filter(|host| !host.is_empty())))
 }
@@ -176,7 +175,7 @@ fn user_path(wire: &v1::UserPath) -> Result<UserPath, &'static str> {
     let none = name.is_empty() && value.is_empty();
     let sendable = UserPath::is_header_name(name) && UserPath::is_header_value(value);
     if !(none || sendable) {
-        return Err("a user path's header is one that no probe may send");
+        return Err("the user path's header is not allowed in probes");
     }
     let (interval, timeout) = times(wire.interval_ms, wire.timeout_ms)?;
     Ok(UserPath { path, tls, host, header: (!none).then(|| (name.clone(), value.clone())), interval, timeout })

@@ -1,7 +1,6 @@
-//! The machine: events in, effects out. No clock, no socket, no runtime.
+//! The prober's state machine: events in, effects out, no I/O.
 //!
-//! One owner of the list, the schedules, every target's judges, the names and the vantage's doubt. Of each kind a target
-//! has at most one probe in flight per list, and no more than [`RUNNING_MAX`] of anything run at once.
+//! A target has at most one probe of each kind in flight per list, and at most [`RUNNING_MAX`] operations run at once.
 
 use crate::gossip::OwnReport;
 use crate::probe::asked::{Asked, Line};
@@ -15,18 +14,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Cause, Millis, Mono, TargetState};
 
-/// Probes, reference connections and look-ups that run at once. A probe beyond it is skipped and counted; a
-/// reference or a look-up waits for the next round.
+/// Maximum concurrent probes, reference connections and DNS lookups. Excess probes are skipped and counted; references
+/// and lookups wait for the next round.
 pub const RUNNING_MAX: usize = 2_048;
-/// A report that has not changed is confirmed after so long.
+/// Interval at which an unchanged report is confirmed.
 pub const CONFIRM_EVERY: Millis = Millis(250);
-/// A tick is asked for at least this often, so that the machine notices pauses of whoever drives it.
+/// Maximum interval between ticks, so that pauses of the caller are noticed.
 const TURN: Millis = Millis(100);
-/// The same while there is no list: no result can straddle a pause, and the next list must not meet one.
+/// The tick interval while there is no list. It stays below the pause threshold, so the first list does not start with
+/// a pause.
 const IDLE_TURN: Millis = Millis(250);
 const REFERENCES_EVERY: Millis = Millis(1_000);
 const REFERENCE_TIMEOUT: Millis = Millis(800);
-/// The round of a list that gives this vantage nothing to probe.
+/// The round length when the list assigns nothing to this vantage.
 const IDLE_ROUND: Millis = Millis(1_000);
 
 /// How a probe ended.
@@ -34,23 +34,23 @@ const IDLE_ROUND: Millis = Millis(1_000);
 pub enum Ended {
     /// A good answer.
     Ok,
-    /// No connection: nobody listens.
+    /// Connection refused.
     Refused,
-    /// No connection: reset, unreachable.
+    /// Connection reset or host unreachable.
     Connect,
-    /// No whole answer within the time-out.
+    /// No complete answer before the timeout.
     Timeout,
-    /// No TLS session.
+    /// The TLS handshake failed.
     Tls,
-    /// An answer with an HTTP status that says the endpoint is not well.
+    /// An HTTP status that indicates an unhealthy endpoint.
     Status(u16),
-    /// A health service's word that it is not.
+    /// The gRPC health service reported that it is not serving.
     NotServing,
     /// An answer in another protocol, or none.
     Protocol,
 }
 impl Ended {
-    /// The word in metrics and logs.
+    /// The label used in metrics and logs.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -62,7 +62,7 @@ impl Ended {
             Self::Protocol => "protocol",
         }
     }
-    /// Why it was no good answer; `opened`: there was a connection.
+    /// The cause of a failure. `opened` is whether a connection was established.
     #[must_use]
     pub fn cause(self, opened: bool) -> Option<Cause> {
         Some(match self {
@@ -79,12 +79,12 @@ impl Ended {
     }
 }
 
-/// Why a start or a result came to nothing.
+/// Reason a probe was not sent or its result was discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Skip {
-    /// The target's name fits no question.
+    /// The target's name cannot be used in a request.
     BadName,
-    /// The vantage's machine lacks what it takes to ask: an address of that kind, a port, a file.
+    /// The vantage lacks a local resource: an address of that family, a port or a file descriptor.
     Own,
     /// The target's host name has no address yet.
     Unresolved,
@@ -94,11 +94,11 @@ pub enum Skip {
     TooMany,
     /// The result straddles a pause.
     Voided,
-    /// The first probe had no time for so long a way; the next one has.
+    /// The first probe's timeout was too short for the distance. The next one allows for it.
     TooFar,
 }
 impl Skip {
-    /// The word in metrics.
+    /// The metric label.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -113,13 +113,12 @@ impl Skip {
     }
 }
 
-/// What can happen to a prober. Every [`Effect::Probe`], [`Effect::Reference`] and [`Effect::Resolve`] is owed
-/// exactly one event in return, whatever became of it, else its place among [`RUNNING_MAX`] is never free again.
+/// An input to a prober. Every [`Effect::Probe`], [`Effect::Reference`] and [`Effect::Resolve`] must be answered by
+/// exactly one event, or its slot in [`RUNNING_MAX`] leaks.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// A deadline has come, or nothing has. Only a tick starts anything and tells anything; the other events
-    /// are taken in, and bring the deadline forward where they matter. So what is ready is fed first, then one
-    /// tick, and a hundred results at once make one report.
+    /// Starts due work and emits reports. Other events only update state and may bring the deadline forward. Feed all
+    /// ready events and then one tick, so that many results produce one report.
     Tick,
     /// A new list, to be used from now on.
     List(Arc<List>),
@@ -131,16 +130,16 @@ pub enum Event {
         target: usize,
         /// As in the effect.
         asked: Asked,
-        /// When it really began, by the clock of `now`.
+        /// Actual start time, on the same clock as `now`.
         started: Mono,
         /// How it ended.
         ended: Ended,
-        /// From the beginning to the answer.
+        /// Time from the start to the answer.
         took: Duration,
-        /// From the beginning to the open connection, where it opened: how far the target is.
+        /// Time to establish the connection, if it opened. Measures the distance to the target.
         opened: Option<Duration>,
     },
-    /// A probe could not be asked for at all. It says nothing of the target.
+    /// A probe could not be sent. This says nothing about the target.
     NotAsked {
         /// As in the effect.
         list: u64,
@@ -148,7 +147,7 @@ pub enum Event {
         target: usize,
         /// As in the effect.
         asked: Asked,
-        /// Why not.
+        /// The reason.
         why: Skip,
     },
     /// A connection to a reference has ended.
@@ -157,21 +156,21 @@ pub enum Event {
         list: u64,
         /// As in the effect.
         index: usize,
-        /// When it began, by the clock of `now`.
+        /// Start time, on the same clock as `now`.
         started: Mono,
         /// Whether it opened.
         reached: bool,
     },
-    /// A look-up has ended.
+    /// A DNS lookup has ended.
     Resolved {
         /// As in the effect.
         host: String,
-        /// What was found; empty when it failed: the last set is kept.
+        /// Empty if the lookup failed, in which case the previous addresses are kept.
         addresses: Vec<IpAddr>,
     },
 }
 
-/// What a prober wants done, or wants known.
+/// An action or notification from a prober.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Probe a target of [`Prober::list`], with a fresh connection.
@@ -180,13 +179,13 @@ pub enum Effect {
         list: u64,
         /// Index in the list.
         target: usize,
-        /// What of it; goes back with the result.
+        /// The kind of probe; goes back with the result.
         asked: Asked,
-        /// Where to.
+        /// The destination.
         to: SocketAddr,
-        /// How long it may take in all.
+        /// Total timeout.
         timeout: Millis,
-        /// When it should have started: `now` minus this is its lateness.
+        /// The scheduled start, for measuring lateness.
         planned: Mono,
     },
     /// Open a TCP connection to a reference of [`Prober::list`].
@@ -195,43 +194,43 @@ pub enum Effect {
         list: u64,
         /// Index in the list.
         index: usize,
-        /// Where to.
+        /// The destination.
         to: SocketAddr,
-        /// How long it may take.
+        /// Connect timeout.
         timeout: Millis,
     },
-    /// Look a host name up.
+    /// Resolve a host name.
     Resolve {
         /// The name.
         host: String,
     },
-    /// Tell the others; the newest report replaces all before it.
+    /// Publish this report. It replaces all earlier ones.
     Report(OwnReport),
-    /// To be known: a result was taken.
+    /// Notification: a result was recorded.
     Counted {
         /// Index in the list.
         target: usize,
-        /// What was asked.
+        /// The kind of probe.
         asked: Asked,
         /// How it ended.
         ended: Ended,
         /// The target's new state, where the result changed it.
         changed: Option<TargetState>,
     },
-    /// To be known: a start or a result of a probe came to nothing.
+    /// Notification: a probe was skipped or its result discarded.
     Skipped(Asked, Skip),
-    /// To be known: nobody drove the machine for longer than [`crate::probe::PAUSE`]; what is in flight does not count.
+    /// Notification: no event arrived for longer than [`crate::probe::PAUSE`], so results in flight are discarded.
     Paused,
 }
 
-/// A vantage's whole mind. Time enters with each event and never steps back.
+/// A vantage's state machine. Each event carries the time, which must be monotonic.
 #[derive(Debug)]
 pub struct Prober {
     tuning: Tuning,
     list: Arc<List>,
-    /// Counts lists: a result of an earlier list is dropped. 0: there was none yet.
+    /// Incremented per list, so results for an earlier list are dropped. 0 before the first.
     list_number: u64,
-    /// The shortest interval of the list's own targets.
+    /// The shortest interval among assigned targets.
     round: Millis,
     health: Line,
     user_path: Line,
@@ -244,7 +243,7 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// A prober without a list: it probes nothing and tells nothing.
+    /// Creates a prober with no list. It probes and reports nothing until it gets one.
     #[must_use]
     pub fn new(tuning: Tuning) -> Self {
         Self {
@@ -263,13 +262,13 @@ impl Prober {
         }
     }
 
-    /// The list in use: what the indexes of the last call's effects mean.
+    /// The current list, which the indexes in the last call's effects refer to.
     #[must_use]
     pub fn list(&self) -> &Arc<List> {
         &self.list
     }
 
-    /// Takes what happened and says what to do. Effects are to be run in order, before the next event.
+    /// Handles an event. Run the returned effects in order, before the next event.
     pub fn handle(&mut self, event: Event, now: Mono) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.turn(now, &mut effects);
@@ -308,7 +307,7 @@ impl Prober {
         effects
     }
 
-    /// When [`Event::Tick`] is wanted next; a moment that is past means at once. None before the first event.
+    /// When the next [`Event::Tick`] is due; a past time means now. `None` before the first event.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         let turned = self.own.turned()?;
@@ -330,7 +329,7 @@ impl Prober {
         }
     }
 
-    /// What the vantage says of a target: by its health check alone it fails, by its user path alone it is gray.
+    /// The reported state of a target. Only the health check can make it failing; a bad user path alone makes it gray.
     fn state(&self, target: usize) -> TargetState {
         let of = |line: &Line| line.slots[target].judge.state();
         match (of(&self.health), of(&self.user_path)) {
@@ -339,7 +338,7 @@ impl Prober {
         }
     }
 
-    /// Why it is so, where something failed: what is only slow has no cause.
+    /// The cause of a target's failures. A target that is only slow has none.
     fn cause(&self, target: usize) -> Option<Cause> {
         let of = |line: &Line| line.slots[target].cause.filter(|_| line.slots[target].judge.fails());
         match self.state(target) {
@@ -371,14 +370,14 @@ impl Prober {
         self.tell(now, effects);
     }
 
-    /// Once enough references are reached, what was found against targets before is forgotten: without them it was the
-    /// vantage's own cut that it saw, and with its vote restored it would accuse what is well until each target has answered
-    /// often enough. Until all have been probed anew it doubts itself.
+    /// Clears slow and failing states once enough references are reachable, because they may reflect the vantage's own
+    /// lost connectivity. Otherwise it would vote against healthy targets until each recovered. The vantage reports
+    /// self-doubt until all are probed again.
     fn come_back(&mut self, told: Reached, now: Mono) {
         if told == Reached::AsBefore {
             return;
         }
-        // Both forget: one that was found ill must not keep the other from it.
+        // Non-short-circuiting `|`: both sets must be cleared.
         if self.health.forget() | self.user_path.forget() {
             self.own.doubt(now, self.round);
             self.changed = true;
@@ -387,7 +386,7 @@ impl Prober {
         }
     }
 
-    /// Takes a new list at once. A target that stands in both with the same check keeps what is known of it.
+    /// Switches to a new list. A target that is in both with the same check keeps its state.
     fn switch(&mut self, list: Arc<List>, now: Mono) {
         self.health = self.health.switch(Asked::Health, &self.list, &list, now);
         self.user_path = self.user_path.switch(Asked::UserPath, &self.list, &list, now);
@@ -426,7 +425,7 @@ impl Prober {
         Effect::Probe { list: self.list_number, target: start.target, asked, to, timeout, planned: start.planned }
     }
 
-    /// References and names, as many as there is room for.
+    /// Starts reference checks and DNS lookups, up to the concurrency limit.
     fn look_around(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let (list, timeout) = (self.list_number, REFERENCE_TIMEOUT);
         let known = self.list.references.iter().enumerate().filter_map(|(index, reference)| {
@@ -441,7 +440,7 @@ impl Prober {
         effects.extend(hosts.into_iter().map(|host| Effect::Resolve { host }));
     }
 
-    /// Frees the place of a probe that came back; whether it was one of this list that was in flight.
+    /// Releases a finished probe's slot. Returns whether it was in flight for the current list.
     fn ends(&mut self, list: u64, target: usize, asked: Asked) -> bool {
         if list != self.list_number {
             self.running = self.running.saturating_sub(1);
@@ -481,7 +480,7 @@ impl Prober {
         slot.cause = ended.cause(opened.is_some()).or(slot.cause);
         let recovered = slot.take(outcome, &tuning) && asked == Asked::Health;
         if recovered {
-            // What failed with the whole endpoint is told already. Its user path is judged anew, and has to fail anew.
+            // The user path failed along with the whole endpoint, so reset it and evaluate it again.
             self.user_path.slots[target].judge.forget();
         }
         let changed = Some(self.state(target)).filter(|now| *now != before);
@@ -489,7 +488,7 @@ impl Prober {
         Effect::Counted { target, asked, ended, changed }
     }
 
-    /// Reports at once when something changed, and says four times a second that all is as it was.
+    /// Reports changes at once, and confirms an unchanged report four times a second.
     fn tell(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         if self.list_number == 0 || (!self.changed && now < self.confirm_at) {
             return;

@@ -1,9 +1,8 @@
-//! What a vantage decides: when each target is probed, what a result changes, whether the vantage may trust
-//! itself, and what it reports.
+//! A vantage's probing logic: when to probe each target, how results change its state, whether the vantage can trust
+//! its own view, and what it reports.
 //!
-//! Owns the checked list of targets, the schedule, the judges, the self-check and the names, as one machine:
-//! [`Prober`]. Refuses sockets, clocks and runtimes: `health-prober` gives it those, a simulator gives it a world,
-//! and both drive the same code. Refuses verdicts too: a report is one vantage's view.
+//! [`Prober`] is a state machine without I/O or clocks, so `health-prober` and the simulator run the same code. It
+//! makes no verdicts: a report is only one vantage's view.
 
 mod asked;
 mod handout;

@@ -1,16 +1,14 @@
-//! Addresses of host names, as the look-ups outside bring them.
-//!
-//! Owns when a name is asked for again, and that a failed or empty answer keeps the last set. At most one look-up
-//! of a name is under way.
+//! Cache of resolved host names. A failed or empty answer keeps the previous addresses, and each name has at most one
+//! lookup in flight.
 
 use crate::probe::list::{DISCOVERED_HOST, List};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{Millis, Mono};
 
-/// As often as the servers look names up for the edges: what is judged is what is used.
+/// Matches the servers' refresh interval for edges, so the probed addresses are the ones in use.
 const RESOLVE_EVERY: Millis = Millis(5_000);
-/// After an answer that failed.
+/// Retry interval after a failed lookup.
 const RESOLVE_AGAIN: Millis = Millis(2_000);
 
 #[derive(Debug)]
@@ -26,7 +24,7 @@ pub(crate) struct Names {
 }
 
 impl Names {
-    /// The address to use for `host`, by turns where it has several; none while it has none.
+    /// The address to use for `host`, round-robin if it has several. `None` until it is resolved.
     pub(crate) fn address(&self, host: &str, turn: usize) -> Option<IpAddr> {
         if let Ok(ip) = host.parse() {
             return Some(ip);
@@ -35,7 +33,7 @@ impl Names {
         known.addresses.get(turn % known.addresses.len().max(1)).copied()
     }
 
-    /// Forgets names that `list` does not hold, and starts to know those that it holds.
+    /// Tracks exactly the host names in `list`.
     pub(crate) fn follow(&mut self, list: &List, now: Mono) {
         let hosts = list.targets.iter().map(|t| &t.host).chain(list.references.iter().map(|r| &r.host));
         let wanted: BTreeSet<&String> =
@@ -47,7 +45,7 @@ impl Names {
         }
     }
 
-    /// At most `room` names that are due to be looked up; each counts as asked from now on.
+    /// Returns up to `room` names that are due for lookup, and marks them in flight.
     pub(crate) fn due(&mut self, now: Mono, room: usize) -> Vec<String> {
         let due = self.known.iter_mut().filter(|(_, known)| !known.asked && known.ask_at <= now);
         let ask = |(host, known): (&String, &mut Known)| {
@@ -58,7 +56,7 @@ impl Names {
         due.take(room).map(ask).collect()
     }
 
-    /// Takes an answer; an empty one changes nothing but when to ask again.
+    /// Records an answer. An empty one keeps the previous addresses.
     pub(crate) fn learn(&mut self, host: &str, addresses: Vec<IpAddr>, now: Mono) {
         let Some(known) = self.known.get_mut(host) else { return };
         known.asked = false;

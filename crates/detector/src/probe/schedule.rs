@@ -1,6 +1,4 @@
-//! When each target is probed next: starts spread evenly over the interval, never in a burst.
-//!
-//! Owns planned times only; has no clock. After a pause it skips what was missed instead of making up for it.
+//! The probe schedule. Starts are spread evenly over the interval, and those missed during a pause are skipped.
 
 use std::collections::BTreeSet;
 use tidegate_domain::{Millis, Mono};
@@ -44,7 +42,7 @@ impl Schedule {
         self.queue.first().map(|(at, _)| *at)
     }
 
-    /// Takes all starts due at `now` and plans each target's next one, on its own beat and after `now`.
+    /// Removes all starts due at `now` and schedules each target's next one after `now`, keeping its phase.
     pub(crate) fn due(&mut self, now: Mono) -> Vec<Start> {
         let mut starts = Vec::new();
         while let Some((planned, target)) = self.queue.first().copied().filter(|(at, _)| *at <= now) {

@@ -1,27 +1,25 @@
-//! Whether this vantage may trust what it sees: pauses of its own loop, and the references it reaches.
-//!
-//! Owns the rule that a pause voids every probe that straddles it, and when a cut is over. Has no clock.
+//! Decides whether this vantage can trust its results, from pauses in its own loop and the references it can reach. A
+//! pause invalidates every probe that spans it.
 
 use std::collections::BTreeSet;
 use tidegate_domain::{Millis, Mono, VantageSelf};
 
-/// Time between two events that is longer than this is a pause. A tick is asked for at least every 250 ms.
+/// A gap between events longer than this is a pause. A tick is requested at least every 250 ms.
 pub const PAUSE: Millis = Millis(500);
 
-/// Doubt after a pause lasts no longer than this: a target that is probed rarely has an old result at any time.
+/// Maximum duration of self-doubt after a pause. A rarely probed target always has an old result anyway.
 const DOUBT_MAX: Millis = Millis(3_000);
 
-/// Failures in a row after which a reference is no longer reached: one lost packet is not a cut.
+/// Consecutive failures after which a reference is unreachable. One lost packet is not enough.
 const REFERENCE_FAILS: u8 = 2;
 
-/// What is known of a reference.
+/// The state of one reference.
 #[derive(Debug)]
 struct Reference {
     network: String,
     /// Failures in a row.
     fails: u8,
-    /// It has been reached, or not been reached often enough to tell. Until then there is no knowing: one lost packet at
-    /// the start is no cut either.
+    /// Whether it has been reached, or has failed often enough to count as unreachable.
     known: bool,
 }
 
@@ -31,25 +29,25 @@ impl Reference {
     }
 }
 
-/// What one connection to a reference told of the vantage itself.
+/// The change in the vantage's connectivity after a reference check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reached {
-    /// Nothing new.
+    /// No change.
     AsBefore,
-    /// Enough are reached, for the first time with these references, and there is no knowing of a way out before.
+    /// Enough of these references are reachable for the first time, with no earlier evidence of connectivity.
     First,
-    /// Enough are reached again.
+    /// Enough are reachable again.
     Again,
 }
 
-/// References and the networks they stand in.
+/// Counts of reachable references and their networks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Count {
     reached: usize,
     networks: usize,
-    /// By the rule of the electorate: two references in two networks, or as many as there are.
+    /// The rule for voters: two references in two networks, or as many as are configured.
     enough: bool,
-    /// Of one there is no knowing yet.
+    /// Some reference has no result yet.
     unknown: bool,
 }
 
@@ -64,24 +62,24 @@ impl Count {
     }
 }
 
-/// Memory of pauses and references.
+/// Tracks pauses and reference reachability.
 #[derive(Debug, Default)]
 pub(crate) struct SelfCheck {
     turned: Option<Mono>,
     void_before: Mono,
     doubt_until: Option<Mono>,
     references: Vec<Reference>,
-    /// Of them, as counted when one last changed: this is asked with every event.
+    /// Cached counts, since they are read on every event.
     count: Count,
-    /// Too few of these were reached, since enough were.
+    /// Connectivity was lost and has not returned yet.
     lost: bool,
-    /// Enough of other references were reached just before, and none of these has failed yet.
+    /// The previous references were reachable just before, and none of the new ones has failed yet.
     vouched: bool,
 }
 
 impl SelfCheck {
-    /// Takes note that the loop turns at `now`; true when it stood still before. A `round` is the shortest probe
-    /// interval; doubt lasts for two of them without a further pause, and no longer than `DOUBT_MAX`.
+    /// Records an event at `now` and returns true if a pause preceded it. `round` is the shortest probe interval.
+    /// Self-doubt lasts two rounds, at most `DOUBT_MAX`.
     pub(crate) fn turn(&mut self, now: Mono, round: Millis) -> bool {
         let paused = self.turned.is_some_and(|last| now.since(last) > PAUSE);
         self.turned = Some(now);
@@ -94,18 +92,18 @@ impl SelfCheck {
         paused
     }
 
-    /// What began before `now` no longer counts, and what is seen in the next two rounds is doubted.
+    /// Invalidates probes started before `now` and reports self-doubt for two rounds.
     pub(crate) fn doubt(&mut self, now: Mono, round: Millis) {
         self.void(now);
         self.doubt_until = Some(now + Millis(round.0.saturating_mul(2)).min(DOUBT_MAX));
     }
 
-    /// What began before `now` no longer counts.
+    /// Invalidates probes started before `now`.
     pub(crate) fn void(&mut self, now: Mono) {
         self.void_before = now;
     }
 
-    /// When it last turned.
+    /// Time of the last event.
     pub(crate) fn turned(&self) -> Option<Mono> {
         self.turned
     }
@@ -115,7 +113,7 @@ impl SelfCheck {
         started >= self.void_before
     }
 
-    /// Starts anew with references in these networks: until each has been asked the vantage cannot be sure of itself.
+    /// Replaces the references, given by network. The vantage reports self-doubt until they have results.
     pub(crate) fn set_references(&mut self, networks: Vec<String>) {
         self.vouched = !self.references.is_empty() && self.reaches_enough();
         self.references = networks.into_iter().map(|network| Reference { network, fails: 0, known: false }).collect();
@@ -123,7 +121,7 @@ impl SelfCheck {
         self.lost = false;
     }
 
-    /// Takes the result of one connection to a reference.
+    /// Records the result of a connection to a reference.
     pub(crate) fn reference(&mut self, index: usize, reached: bool) -> Reached {
         let before = self.reaches_enough();
         self.vouched &= reached;
@@ -143,13 +141,13 @@ impl SelfCheck {
         }
     }
 
-    /// Without references, too.
+    /// Also true when there are no references.
     fn reaches_enough(&self) -> bool {
         self.references.is_empty() || self.count.enough
     }
 
-    /// What the vantage says of itself. A reference of which nothing is known yet is a reason for doubt only while the
-    /// others are not enough: its name may not be found for as long as a name server is away.
+    /// The vantage's self-assessment. A reference without a result only causes self-doubt while the others are not
+    /// enough, since its name may be unresolvable during a DNS outage.
     pub(crate) fn own(&self) -> VantageSelf {
         let Count { reached, networks, unknown, .. } = self.count;
         let unknown = unknown && !self.reaches_enough();

@@ -1,4 +1,4 @@
-//! Judging, pace, doubt, lists, and the machine in virtual time.
+//! Prober tests, run in virtual time.
 
 mod erring;
 mod judging;

@@ -1,7 +1,8 @@
-//! What the driver of a failover remembers between two steps: since when it has watched, what agents answered, and which signs of life
-//! there were.
+//! The state that a failover coordinator keeps between steps: its stage timer, the agents' responses, and signs of
+//! life.
 //!
-//! Decides nothing: [`crate::core::step`] does. Whoever takes over begins with an empty one, so that its waits are its own.
+//! Decisions are made by [`crate::core::step`]. A coordinator that takes over starts with empty state, so that it
+//! measures every wait itself.
 
 use crate::core::{
     Answer, Facts, Limits, MemberFacts, Proxies, Question, Runs, Signs, Standing, Step, Times, Watch, verdict,
@@ -9,84 +10,83 @@ use crate::core::{
 use std::collections::BTreeMap;
 use tidegate_domain::{Health, Incarnation, Jurisdiction, MemberId, MilliRps, Millis, Mono, Record, Sample, Wall};
 
-/// Whoever has not read the record for so long has seen no renewals either, and begins to wait for one anew.
+/// After not reading the record for this long, the coordinator has missed any renewals too, and restarts its wait for
+/// one.
 const BLIND: Millis = Millis(1000);
 
-/// What is known of a member without asking its agent.
+/// The facts about a member that do not come from its agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
-    /// Who.
     pub id: MemberId,
-    /// Where it stands.
+    /// Its jurisdiction.
     pub place: Jurisdiction,
-    /// Whether this data may be there.
+    /// Whether this data is permitted there.
     pub permitted: bool,
-    /// The electorate's verdict on its place.
+    /// The probers' verdict on its region.
     pub health: Health,
-    /// What it can carry.
+    /// The load that it can serve.
     pub capacity: Option<MilliRps>,
 }
 
-/// What a driver is told from outside: by the configuration, the verdicts, the proxies and people.
+/// The coordinator's external inputs, from the configuration, verdicts, proxies and operators.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Known {
-    /// The members that the configuration names, the most preferred first.
+    /// The configured members, most preferred first.
     pub members: Vec<Seen>,
-    /// What the primary carried.
+    /// The load that the primary was serving.
     pub load: Option<MilliRps>,
-    /// What proxies confirmed.
     pub proxies: Proxies,
-    /// People have switched safety moves off.
+    /// An operator has paused safety moves.
     pub paused: bool,
 }
 
-/// What an agent said, and when.
+/// An agent's latest response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Heard {
     answer: Answer,
     alive: Option<Wall>,
-    /// Since when it has told of a stop under this stamp.
+    /// Since when it has reported a stop under this stamp.
     stopped: Option<Mono>,
-    /// When it last told of a PostgreSQL that runs.
+    /// When it last reported a running PostgreSQL.
     ran: Option<Mono>,
 }
 
-/// The newest word of a primary in its record, and when it was read first.
+/// The primary's latest sample in the record, and when it was first read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Renewal {
     of: Option<MemberId>,
     said: Option<Sample>,
     read: Mono,
-    /// Its agent did not answer then.
+    /// Its agent was not responding at that time.
     out_of_reach: bool,
 }
 
-/// One database's driver.
+/// The failover coordinator of one database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Driver {
     times: Times,
     limits: Limits,
-    /// From here on silence counts.
+    /// Silence is measured from this time.
     begun: Mono,
     watch: Option<Watch>,
     heard: BTreeMap<MemberId, Heard>,
-    /// Questions that were left unanswered since the last answer.
+    /// Status requests left unanswered since each member's last response.
     unanswered: BTreeMap<MemberId, u32>,
     renewal: Option<Renewal>,
-    /// When the record was read last, and since when without a break.
+    /// When the record was last read. `awake` is when the current unbroken series of reads began.
     read: Mono,
     awake: Mono,
 }
 
 impl Driver {
-    /// A driver that begins now and knows nothing.
+    /// Creates a coordinator with empty state.
     #[must_use]
     pub fn new(times: Times, limits: Limits, now: Mono) -> Self {
         let (heard, unanswered) = (BTreeMap::new(), BTreeMap::new());
         Self { times, limits, begun: now, watch: None, heard, unanswered, renewal: None, read: now, awake: now }
     }
 
-    /// The store has just given this record, or taken it.
+    /// Notes a record that was just read from or written to the store.
     pub fn read(&mut self, record: &Record, store: Incarnation, now: Mono) {
         let begin = || Watch::begin(record, store, now);
         self.watch = Some(self.watch.map_or_else(begin, |watch| watch.go_on(record, store, now)));
@@ -96,7 +96,7 @@ impl Driver {
         self.read = now;
         let (of, said) = (record.primary, record.sample);
         if self.renewal.is_some_and(|last| last.of != of) && of.is_some() {
-            // They are by the clock of the primary before, and a dead agent would never take its own back.
+            // These times are by the previous primary's clock, and a dead agent would never retract its own.
             self.heard.values_mut().for_each(|heard| heard.alive = None);
         }
         if self.renewal.is_none_or(|last| (last.of, last.said) != (of, said)) {
@@ -105,7 +105,7 @@ impl Driver {
         }
     }
 
-    /// An agent has answered. Answers may overtake each other: the one that was asked for last counts.
+    /// Records an agent's response. Responses may arrive out of order; the one to the latest request counts.
     pub fn heard(&mut self, member: MemberId, answer: Answer, alive: Option<Wall>) {
         let newer = self.heard.get(&member).is_none_or(|heard| heard.answer.asked <= answer.asked);
         if newer {
@@ -118,25 +118,25 @@ impl Driver {
         }
     }
 
-    /// An agent has left a question unanswered.
+    /// Records that an agent did not answer a status request.
     pub fn unheard(&mut self, member: MemberId) {
         let unanswered = self.unanswered.entry(member).or_default();
         *unanswered = unanswered.saturating_add(1);
     }
 
-    /// What this member's agent answered last.
+    /// The latest response of this member's agent.
     #[must_use]
     pub fn answer(&self, member: MemberId) -> Option<Answer> {
         self.heard.get(&member).map(|heard| heard.answer)
     }
 
-    /// The newest sign of life of the primary that any agent has, by the primary's own clock.
+    /// The latest time at which any agent saw the primary alive, by the primary's own clock.
     #[must_use]
     pub fn alive(&self) -> Option<Wall> {
         self.heard.values().filter_map(|heard| heard.alive).max()
     }
 
-    /// The verdict on a member whose place is so.
+    /// The verdict on a member, given the health of its region.
     #[must_use]
     pub fn health(&self, record: &Record, member: MemberId, place: Health, now: Mono) -> Health {
         let serves = Standing::of(record, record.stamp.incarnation).is_some_and(|s| s.primary == Some(member));
@@ -146,8 +146,9 @@ impl Driver {
         let unanswered = self.unanswered.get(&member).copied().unwrap_or_default();
         let without = self.answer(member).filter(|answer| !answer.leased);
         let unleased = without.map_or(Millis(0), |a| a.asked.since(self.awake.max(renewed.unwrap_or_default())));
-        // The old primary holds every write. While its agent answers, a place that looks bad only puts it behind those who lose none.
-        // So does having been lost, where standbys hold every write too: what made its commits hang may well come back.
+        // The old primary has every write. While its agent responds, an unhealthy region only ranks it behind
+        // candidates that lose no writes. The same applies if it was declared lost and standbys have every write, since
+        // whatever made its commits hang may recur.
         let lost = record.heir.is_none() && record.sync.quorum > 0;
         let place =
             if record.primary == Some(member) && (lost || place != Health::Healthy) { Health::Degraded } else { place };
@@ -155,13 +156,14 @@ impl Driver {
         verdict(place, Signs { serves, unanswered, silent, out_of_reach, unleased })
     }
 
-    /// The next step, or none.
+    /// Computes the next step.
     #[must_use]
     pub fn step(&self, record: &Record, store: Incarnation, known: &Known, now: Mono) -> Step {
         self.ask(record, store, known, now, |question| question.step())
     }
 
-    /// Puts all that is known before the kernel: for a person's wish, or an outlook.
+    /// Builds the planner's query from everything known, and passes it to `ask`. Used for operator requests and
+    /// outlooks.
     pub fn ask<T>(
         &self,
         record: &Record,
@@ -173,9 +175,9 @@ impl Driver {
         let members: Vec<MemberFacts> = known.members.iter().map(|seen| self.facts(record, *seen, now)).collect();
         let alive = self.alive();
         let Known { members: _, load, proxies, paused } = known;
-        // Where no proxy is configured there is nobody to wait for.
+        // Without configured proxies, there is nothing to wait for.
         let proxies = if proxies.all == 0 { Proxies { stamp: record.stamp, ..*proxies } } else { *proxies };
-        // A break-glass, and that a member is destroyed, come with a wish and count for it alone.
+        // Break-glass and destroyed members come with an operator request, and apply only to that request.
         let facts = Facts { store, members: &members, load: *load, alive, proxies, glass: None, paused: *paused };
         let watch = self.watch.unwrap_or_else(|| Watch::begin(record, store, now));
         ask(Question::new(record, watch, &facts, &self.times, &self.limits, now))
@@ -269,7 +271,7 @@ mod tests {
         };
         let mut driver = Driver::new(Times::DEFAULT, Limits::DEFAULT, Mono(0));
         let now = Mono(0) + Millis(20_000);
-        assert_eq!(driver.facts(&fencing(), seen, now).silent, Millis(20_000), "never heard since it began");
+        assert_eq!(driver.facts(&fencing(), seen, now).silent, Millis(20_000), "silent since the coordinator started");
         driver.heard(B, answer(now), None);
         driver.heard(B, answer(Mono(5)), None);
         assert_eq!(driver.facts(&fencing(), seen, now).answer, Some(answer(now)));
@@ -277,9 +279,9 @@ mod tests {
         assert_eq!(
             driver.facts(&fencing(), seen, now).stopped,
             Some(answer(now).heard),
-            "a stop counts from the first word of it"
+            "a stop counts from its first report"
         );
-        assert_eq!(driver.facts(&fencing(), seen, now).silent, Millis(20_000), "an agent alone holds no write");
+        assert_eq!(driver.facts(&fencing(), seen, now).silent, Millis(20_000), "an agent without a running PostgreSQL counts as silent");
         driver.heard(B, Answer { runs: Runs::Primary, ..answer(now + Millis(60)) }, None);
         assert_eq!(driver.facts(&fencing(), seen, now + Millis(70)).silent, Millis(9));
     }
@@ -299,11 +301,11 @@ mod tests {
             driver.health(&record, primary, Health::Unknown, Mono(0) + Millis(ms))
         };
         for ms in (0..6000).step_by(500) {
-            assert_eq!(at(&mut driver, ms, true), Health::Healthy, "its agent is out of reach, and it renews");
+            assert_eq!(at(&mut driver, ms, true), Health::Healthy, "its agent is unreachable, but it renews its lease");
         }
         assert_eq!(at(&mut driver, 6400, false), Health::Healthy);
         assert_eq!(at(&mut driver, 6500, false), Health::Down);
-        // The store was away: nobody could have renewed.
+        // The store was unreachable, so no renewal was possible.
         assert_eq!(at(&mut driver, 19_000, false), Health::Healthy);
         driver.heard(primary, answer(Mono(0) + Millis(19_100)), None);
         assert_eq!(driver.health(&record, primary, Health::Down, Mono(0) + Millis(60_000)), Health::Healthy);

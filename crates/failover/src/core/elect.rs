@@ -1,4 +1,4 @@
-//! Who may follow the primary, and what speaks against each of the others.
+//! Elects the next primary, and records why each other member was rejected.
 
 use super::facts::{Answer, MemberFacts, Replica, Runs};
 use super::{Question, fence};
@@ -6,26 +6,26 @@ use tidegate_domain::{
     Choice, Epoch, Health, Loss, LossBound, MemberId, Members, Millis, Mono, Obstacle, Position, Refusal, Sample, Wall,
 };
 
-/// What an election comes to.
+/// The result of an election.
 pub(crate) enum Election {
-    /// This one.
+    /// A member was chosen.
     Chosen(Choice),
-    /// Until then more may be known.
+    /// More responses may arrive until this time.
     Wait(Mono),
-    /// Nobody, and time alone does not help.
+    /// No member can be chosen, and waiting will not help.
     Blocked(Obstacle),
 }
 
-/// What makes one candidate better than another, the weightiest first. All that are ranked hold what must not be lost.
+/// The ranking criteria, most significant first. Every ranked candidate already has the data that must not be lost.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// A person asked for it.
+    /// An operator requested it as the switchover target.
     heir: bool,
-    /// Where the heir cannot follow, all stays as it was.
+    /// It is the old primary, which stays if the switchover target cannot take over.
     stays: bool,
-    /// Where writes may be lost, each that is kept goes before speed.
+    /// Set if writes may be lost: keeping more writes then outranks health.
     keeps: Option<Position>,
-    /// Not slow, nor erring.
+    /// Neither slow nor returning errors.
     well: bool,
     position: Option<Position>,
 }
@@ -38,7 +38,7 @@ impl Rank {
     }
 }
 
-/// Looks at every member once the fence is proven. Of those `among` them against whom nothing speaks the best is chosen.
+/// Evaluates every member once the fence is proven, and chooses the best unrejected one from `among`.
 pub(crate) fn elect(q: &Question, among: Option<Members>) -> Election {
     let waited = q.since + q.times.wait();
     let patience = patience(q);
@@ -58,9 +58,9 @@ pub(crate) fn elect(q: &Question, among: Option<Members>) -> Election {
         q.facts.members.iter().map(|m| (m.id, refusals(q, m, furthest))).collect();
     let wanted = || judged.iter().filter(|(id, _)| among.is_none_or(|among| among.has(*id)));
     let free = wanted().filter(|(_, refusals)| refusals.is_empty()).filter_map(|(id, _)| q.facts.member(*id));
-    // of equals the first is the most preferred, and `max_by_key` would take the last
+    // Among equals the first is preferred, but `max_by_key` returns the last.
     let best = free.rev().max_by_key(|m| Rank::of(q, m));
-    // where nothing tells that the best was heard, one that has not answered may be better
+    // Unless the best position is known, a member that has not responded yet may be better.
     let only_late = |r: &[Refusal]| !r.is_empty() && r.iter().all(|r| matches!(r, Refusal::Silent | Refusal::Promised));
     let awaited = |id: MemberId| furthest.is_none() || heir(q) == Some(id);
     let may_come = q.now < patience && wanted().any(|(id, r)| awaited(*id) && only_late(r));
@@ -70,22 +70,23 @@ pub(crate) fn elect(q: &Question, among: Option<Members>) -> Election {
     }
 }
 
-/// Until then members may still answer.
+/// The deadline for members to respond.
 fn patience(q: &Question) -> Mono {
     q.since + q.times.wait().max(q.times.promise()) + q.limits.answer
 }
 
-/// Whom a person asked for, unless it was told already and did not come.
+/// The switchover target, unless it was already tried and failed to become primary.
 fn heir(q: &Question) -> Option<MemberId> {
     q.record.heir.filter(|heir| !q.record.tried.has(*heir))
 }
 
-/// What is kept of the choice of `m`. `compared`: it was held against a member that has every acknowledged write.
+/// Builds the record of choosing `m`. `compared` means that it was compared with a member that has every acknowledged
+/// write.
 fn choice(q: &Question, m: &MemberFacts, compared: bool, judged: &[(MemberId, Vec<Refusal>)]) -> Option<Choice> {
     let whole = compared && q.facts.loss_accepted(q.record.stamp) != Some(LossBound::Whatever);
     let has = replica(q, m).ok()?.position()?;
     let branched = q.record.sample.is_some_and(|sample| has.timeline > sample.position.timeline);
-    // A timeline that a candidate began looks further than all, and lacks what that candidate lacked.
+    // A timeline started by an earlier candidate looks ahead of all others, but lacks whatever that candidate lacked.
     let loss = match q.record.choice.as_ref().filter(|earlier| branched && q.record.tried.has(earlier.to)) {
         _ if wrote_it_all(q, m.id, has) => Loss::Nothing,
         Some(earlier) if earlier.to == m.id || (whole && earlier.loss == Loss::Nothing) => earlier.loss,
@@ -104,9 +105,9 @@ fn choice(q: &Question, m: &MemberFacts, compared: bool, judged: &[(MemberId, Ve
     })
 }
 
-/// What `m` may lack. After its last sign of life the old primary may have served for one lease.
+/// The writes that `m` may be missing. The old primary may have served for one lease after it was last seen alive.
 fn bound(q: &Question, m: &MemberFacts) -> Option<Loss> {
-    // A restored record knows nothing of the primary's last days.
+    // A restored record does not reflect the primary's most recent activity.
     let sample = q.record.primary.and(q.record.sample)?;
     let replica = replica(q, m).ok()?;
     let safe_until = held_until(&sample, &replica)?;
@@ -116,7 +117,7 @@ fn bound(q: &Question, m: &MemberFacts) -> Option<Loss> {
     Some(Loss::Bounded { safe_until, span: last - safe_until, bytes })
 }
 
-/// What would speak against each standby if the primary stopped now, by their last answers. It proves nothing.
+/// The rejections that each standby would get if the primary stopped now, based on their last responses. Advisory only.
 pub(crate) fn outlook(q: &Question) -> Vec<(MemberId, Vec<Refusal>)> {
     let against = |m: &MemberFacts| {
         let mut out = standing(q, m);
@@ -133,15 +134,16 @@ pub(crate) fn outlook(q: &Question) -> Vec<(MemberId, Vec<Refusal>)> {
     q.facts.members.iter().filter(|m| Some(m.id) != q.record.primary).map(against).collect()
 }
 
-/// Why nobody could follow a primary that is not fenced yet, as far as that is known before.
+/// The reason no member could succeed a primary that is not fenced yet, as far as that is known in advance.
 pub(crate) fn hopeless(q: &Question) -> Option<Obstacle> {
     let others = q.facts.members.iter().filter(|m| Some(m.id) != q.record.primary);
     let judged: Vec<(MemberId, Vec<Refusal>)> = others.map(|m| (m.id, standing(q, m))).collect();
     judged.iter().all(|(_, refusals)| !refusals.is_empty()).then_some(Obstacle::NoCandidate(judged))
 }
 
-/// The same for a primary that is out of reach and serves by its members' promises, while none of them holds enough to follow it.
-/// A dead one asks for no promises, and is fenced when they are over: then a person can accept the loss.
+/// Like [`hopeless`], for an unreachable primary that keeps serving on its members' promises while none of them has
+/// enough data to succeed it. A dead primary requests no promises and is fenced once they expire; an operator can then
+/// accept the loss.
 pub(crate) fn outruns(q: &Question) -> Option<Obstacle> {
     let mut judged = outlook(q);
     judged.retain(|(id, _)| q.record.roster.acknowledged.has(*id));
@@ -152,8 +154,8 @@ pub(crate) fn outruns(q: &Question) -> Option<Obstacle> {
     (q.record.sync.quorum == 0 && judged.iter().all(bound)).then_some(Obstacle::NoCandidate(judged))
 }
 
-/// The most advanced of the standbys that may hold acknowledged writes, with its position; none where no write waits for
-/// standbys, or a person accepts a loss.
+/// The most advanced standby that may have acknowledged writes, with its position. `None` if replication is
+/// asynchronous or an operator has accepted a loss.
 fn furthest(q: &Question) -> Result<Option<(MemberId, Position)>, Obstacle> {
     let sync = q.record.sync;
     let position = |id: MemberId| {
@@ -163,7 +165,8 @@ fn furthest(q: &Question) -> Result<Option<(MemberId, Position)>, Obstacle> {
     };
     let read: Vec<(MemberId, Position)> = sync.of.iter().filter_map(position).collect();
     if let Some(old) = q.record.primary.filter(|_| q.record.heir.is_some()) {
-        // Only the old primary can say where its log ends. It is waited for while it lives, unless that is known otherwise.
+        // Only the old primary knows where its WAL ends. Wait for it while it is alive, unless the end is known some
+        // other way.
         if let Some(end) = position(old) {
             return Ok(read.into_iter().chain([end]).max_by_key(|(_, position)| *position));
         }
@@ -187,21 +190,21 @@ fn furthest(q: &Question) -> Result<Option<(MemberId, Position)>, Obstacle> {
     Ok(read.into_iter().max_by_key(|(_, position)| *position))
 }
 
-/// It is the old primary, back with its own log: no acknowledged write is missing there.
+/// Whether the member is the old primary, back with its own WAL, and so has every acknowledged write.
 fn wrote_it_all(q: &Question, member: MemberId, has: Position) -> bool {
     q.record.primary == Some(member) && q.record.sample.is_some_and(|sample| has >= sample.position)
 }
 
-/// Acknowledged writes may be lost within limits: no write waits for standbys, or a person accepts it.
+/// Whether a bounded loss is allowed: replication is asynchronous, or an operator has accepted one.
 fn may_lose(q: &Question) -> bool {
     q.record.sync.quorum == 0 || q.facts.loss_accepted(q.record.stamp).is_some()
 }
 
-/// All that speaks against `m`.
+/// All reasons to reject `m`.
 fn refusals(q: &Question, m: &MemberFacts, furthest: Option<(MemberId, Position)>) -> Vec<Refusal> {
     let mut out = standing(q, m);
     if out.contains(&Refusal::Unacknowledged) {
-        // what it says proves nothing, and need not be judged
+        // Its responses prove nothing, so there is no need to evaluate them.
         return out;
     }
     match replica(q, m) {
@@ -222,7 +225,7 @@ fn refusals(q: &Question, m: &MemberFacts, furthest: Option<(MemberId, Position)
     out
 }
 
-/// What speaks against it whatever it holds.
+/// The reasons to reject `m` that do not depend on its WAL.
 fn standing(q: &Question, m: &MemberFacts) -> Vec<Refusal> {
     let room = match (m.capacity, q.facts.load) {
         (Some(has), Some(needs)) => (has < needs).then_some(Refusal::TooSmall { has, needs }),
@@ -238,11 +241,11 @@ fn standing(q: &Question, m: &MemberFacts) -> Vec<Refusal> {
     found.into_iter().flatten().collect()
 }
 
-/// How far it is, if it said so after the fence was proven.
+/// The member's replication status, if it was reported after the fence was proven.
 fn replica(q: &Question, m: &MemberFacts) -> Result<Replica, Refusal> {
     let sealed = |a: &Answer| a.seen.follows(q.record.stamp);
     let answer = m.answer.filter(sealed).ok_or(Refusal::Silent)?;
-    // it would refuse to become primary
+    // It would refuse to become primary.
     if answer.promised {
         return Err(Refusal::Promised);
     }
@@ -255,7 +258,7 @@ fn replica(q: &Question, m: &MemberFacts) -> Result<Replica, Refusal> {
     }
 }
 
-/// Whether its log is another one than the primary's.
+/// Checks whether its WAL belongs to a different history from the primary's.
 fn foreign(q: &Question, member: MemberId, replica: &Replica) -> Option<Refusal> {
     let Some(sample) = q.record.sample else { return Some(Refusal::NothingRecorded) };
     if replica.system != sample.system {
@@ -267,8 +270,9 @@ fn foreign(q: &Question, member: MemberId, replica: &Replica) -> Option<Refusal>
         .then_some(Refusal::OtherTimeline { has, wants })
 }
 
-/// Whether a promotion accounts for a timeline beyond the recorded one; any other was begun by hand. A candidate that never served
-/// may have begun one, numbered as its epoch, and nobody is told to follow it. A restored record does not know the newest.
+/// Whether a promotion explains a timeline beyond the recorded one; any other was started manually. A candidate that
+/// never served may have started one, numbered after its epoch, which no member is instructed to follow. A restored
+/// record does not know the latest timeline.
 fn is_explained(q: &Question, member: MemberId, timeline: u32) -> bool {
     let (record, epoch) = (q.record, Epoch(timeline.into()));
     let given_away =
@@ -276,32 +280,35 @@ fn is_explained(q: &Question, member: MemberId, timeline: u32) -> bool {
     epoch < record.stamp.epoch && !given_away && (record.tried.has(member) || record.primary.is_none())
 }
 
-/// Whether it may lack what a standby acknowledged.
+/// Checks whether it may be missing writes that another standby acknowledged.
 fn behind(has: Position, (of, furthest): (MemberId, Position)) -> Option<Refusal> {
     let bytes = if has.timeline == furthest.timeline { furthest.lsn.beyond(has.lsn) } else { 0 };
     (has < furthest).then_some(Refusal::Behind { of, bytes })
 }
 
-/// The age of the newest heartbeat that a standby holds, at the primary's last sign of life and by its clock; none: it holds none.
+/// The age of a standby's latest heartbeat when the primary was last seen alive, by the primary's clock. `None` if it
+/// has no heartbeat.
 #[must_use]
 pub fn behind_by(sample: &Sample, alive: Wall, replica: &Replica) -> Option<Millis> {
     held_until(sample, replica).map(|newest| alive - newest)
 }
 
-/// The primary's last sign of life, by its own clock.
+/// When the primary was last seen alive, by its own clock.
 fn alive(q: &Question, sample: &Sample) -> Wall {
     q.facts.alive.map_or(sample.taken, |seen| seen.max(sample.taken))
 }
 
-/// The standby holds all that the primary wrote before this time.
+/// The time before which the standby has everything that the primary wrote.
 fn held_until(sample: &Sample, replica: &Replica) -> Option<Wall> {
-    // What was received counts though it is not replayed yet: then the recorded position tells more than the heartbeat row.
+    // Received WAL counts even if it is not replayed yet, so the recorded position can be more informative than the
+    // heartbeat row.
     let recorded = replica.position().filter(|has| *has >= sample.position).map(|_| sample.taken);
-    // A heartbeat from before that position with a later date: the clock was set back in between, and the row tells nothing.
+    // A heartbeat from before that position but with a later timestamp means that the clock was set back, so ignore the
+    // row.
     replica.heartbeat.filter(|dated| recorded.is_some() || *dated <= sample.taken).max(recorded)
 }
 
-/// Whether it lacks too much of what the primary wrote before its last sign of life.
+/// Checks whether it is missing too much of what the primary wrote before it was last seen alive.
 fn lag(q: &Question, has: Position, replica: &Replica) -> Option<Refusal> {
     let sample = q.record.sample?;
     let limit = |usual: Millis| match q.facts.loss_accepted(q.record.stamp) {

@@ -1,27 +1,27 @@
-//! What a driver knows when it steps. Collected by the executor; nothing is judged here.
+//! The inputs to one step of the failover coordinator. The executor collects them; nothing is evaluated here.
 
 use super::table::Stage;
 use tidegate_domain::{
     Health, Incarnation, Jurisdiction, LossBound, Lsn, MemberId, MilliRps, Millis, Mono, Position, Record, Stamp, Wall,
 };
 
-/// Since when one driver has watched one stage of one epoch, by its own clock. Kept in its memory alone, so that whoever takes
-/// over waits anew.
+/// The time since which one coordinator has observed one stage of one epoch, by its own clock. It is kept only in
+/// memory, so a coordinator that takes over starts waiting again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Watch {
     store: Incarnation,
     stamp: Stamp,
     stage: Stage,
-    /// When the store's answer was there: to the write that began the stage, or to the read that found it.
+    /// When the store responded, either to the write that began the stage or to the read that found it.
     pub since: Mono,
 }
 impl Watch {
-    /// Begins to watch `record`, whose write or read the store has just answered.
+    /// Starts timing `record`, whose write or read the store has just completed.
     #[must_use]
     pub fn begin(record: &Record, store: Incarnation, now: Mono) -> Self {
         Self { store, stamp: record.stamp, stage: Stage::of(&record.phase).watched(), since: now }
     }
-    /// The same watch if `record` is still what it watches, otherwise a new one.
+    /// Keeps this timer if `record` is still in the same stage, and otherwise starts a new one.
     #[must_use]
     pub fn go_on(self, record: &Record, store: Incarnation, now: Mono) -> Self {
         if self.is_of(record, store) { self } else { Self::begin(record, store, now) }
@@ -31,22 +31,22 @@ impl Watch {
     }
 }
 
-/// How far a standby is.
+/// The replication status of a standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Replica {
     /// Its system identifier.
     pub system: u64,
     /// The timeline that it follows.
     pub timeline: u32,
-    /// `pg_last_wal_receive_lsn()`; starts again at a segment's begin when the standby does.
+    /// `pg_last_wal_receive_lsn()`. It resets to the start of a segment when the standby restarts.
     pub received: Option<Lsn>,
     /// `pg_last_wal_replay_lsn()`.
     pub replayed: Option<Lsn>,
-    /// The newest heartbeat row that it holds, by the primary's clock.
+    /// The timestamp of its latest heartbeat row, by the primary's clock.
     pub heartbeat: Option<Wall>,
 }
 impl Replica {
-    /// All that it holds: promotion replays whatever was received.
+    /// The end of its WAL. Promotion replays everything that was received.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         let lsn = self.received.max(self.replayed)?;
@@ -54,77 +54,77 @@ impl Replica {
     }
 }
 
-/// What runs beside an agent.
+/// The state of the PostgreSQL server that an agent manages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Runs {
-    /// No PostgreSQL.
+    /// PostgreSQL is not running.
     Nothing,
-    /// A standby. Its position is read after the agent's word was given, until two readings are equal.
+    /// A standby. Its position is read after the agent has committed to its response, and reread until two readings
+    /// match.
     Standby(Replica),
-    /// A PostgreSQL that takes writes, or is about to.
+    /// PostgreSQL accepts writes, or is about to.
     Primary,
 }
 
-/// An agent's answer.
+/// An agent's status response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Answer {
-    /// By the driver's clock, before the question was sent.
+    /// The time just before the request was sent, by the coordinator's clock.
     pub asked: Mono,
-    /// By the driver's clock, when the answer was there.
+    /// The time the response arrived, by the coordinator's clock.
     pub heard: Mono,
-    /// The newest stamp that it has seen, kept on its disk. It confirms nothing older.
+    /// The latest stamp that it has seen, persisted on its disk. It confirms nothing older.
     pub seen: Stamp,
-    /// It has promised a primary to wait, or behaves so because it has just started.
+    /// It has promised a primary to wait, or acts as if it had because it has just started.
     pub promised: bool,
     /// It holds a lease.
     pub leased: bool,
-    /// What runs beside it.
+    /// The state of its PostgreSQL.
     pub runs: Runs,
 }
 impl Answer {
-    /// It holds no lease, and nothing beside it takes writes.
+    /// Whether it holds no lease and its PostgreSQL accepts no writes.
     #[must_use]
     pub fn tells_of_a_stop(&self) -> bool {
         !self.leased && self.runs != Runs::Primary
     }
 }
 
-/// What is known of one member that the configuration names.
+/// The known state of one configured member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberFacts {
-    /// Who.
     pub id: MemberId,
-    /// Where it stands.
+    /// Its jurisdiction.
     pub place: Jurisdiction,
-    /// Whether this data may be there. What is not known is no.
+    /// Whether this data is permitted there. False if unknown.
     pub permitted: bool,
-    /// The electorate's verdict on it.
+    /// The probers' verdict on it.
     pub health: Health,
-    /// What it can carry.
+    /// The load that it can serve.
     pub capacity: Option<MilliRps>,
-    /// Since its agent last told of a PostgreSQL that runs.
+    /// Time since its agent last reported a running PostgreSQL.
     pub silent: Millis,
-    /// A person vouches that it is gone and never comes back as it was.
+    /// An operator has attested that it is destroyed and will never return with its old state.
     pub destroyed: bool,
-    /// Its agent's newest answer.
+    /// Its agent's latest response.
     pub answer: Option<Answer>,
-    /// When the first answer was there that had the newest one's stamp and told of a stop, if all since have: later answers must not
-    /// move the proof on, or no position would ever be read after it.
+    /// The arrival time of the first response in the current unbroken run that has the latest stamp and reports a stop.
+    /// Later responses must not advance this, or no position could ever be read after the proof.
     pub stopped: Option<Mono>,
 }
 
-/// How many proxies the configuration names, and what they confirmed.
+/// The number of configured proxies, and their confirmations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Proxies {
-    /// All of them.
+    /// Number of configured proxies.
     pub all: u32,
-    /// Under which stamp the confirmations were given.
+    /// The stamp under which the confirmations were given.
     pub stamp: Stamp,
-    /// How many closed their sessions to the old primary and then said so.
+    /// Number that have confirmed closing their sessions to the old primary.
     pub cut: u32,
-    /// When the last of these was heard, by the driver's clock.
+    /// When the last of those confirmations arrived, by the coordinator's clock.
     pub cut_at: Mono,
-    /// How many lead writers to the new primary.
+    /// Number that route writers to the new primary.
     pub led: u32,
 }
 impl Proxies {
@@ -133,31 +133,33 @@ impl Proxies {
     }
 }
 
-/// A person's word that a loss is accepted: for one epoch, and never for where data may be nor for an unproven fence.
+/// An operator's acceptance of data loss. It is valid for one epoch, and never overrides residency or an unproven
+/// fence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BreakGlass {
-    /// The epoch that is blocked.
+    /// The blocked epoch.
     pub stamp: Stamp,
-    /// How much may be lost, as it was typed.
+    /// The loss that the operator accepted.
     pub bound: LossBound,
 }
 
-/// All that is known.
+/// Everything that the coordinator knows about one database.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
-    /// Which life the store is in.
+    /// The store's current incarnation.
     pub store: Incarnation,
-    /// The members that the configuration names, the most preferred first.
+    /// The configured members, most preferred first.
     pub members: &'a [MemberFacts],
-    /// What the primary carried.
+    /// The load that the primary was serving.
     pub load: Option<MilliRps>,
-    /// The newest sign of life of the primary that anybody has, by its own clock: agents have it with its questions.
+    /// The latest time at which any member saw the primary alive, by the primary's clock. Agents learn it from the
+    /// primary's requests.
     pub alive: Option<Wall>,
-    /// What proxies confirmed.
     pub proxies: Proxies,
-    /// The loss that a person accepts.
+    /// The loss that an operator has accepted, if any.
     pub glass: Option<BreakGlass>,
-    /// People have switched safety moves off: no failover begins by itself. One that has begun goes on.
+    /// An operator has paused safety moves, so no failover starts automatically. One that has already started
+    /// continues.
     pub paused: bool,
 }
 impl Facts<'_> {

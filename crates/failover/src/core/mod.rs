@@ -1,8 +1,9 @@
-//! Failover of one database: from what the store records and what is known, to the next record and what to do once it is kept.
+//! The failover state machine for one database: from the stored record and the known facts to the next record and its
+//! effects.
 //!
-//! Owns the one table of the failover, the proof of the fence, the choice of a candidate and the terms of a lease. Refuses to
-//! act: [`step`] is run by whoever drives, who keeps the record by compare-and-set first and runs the effects then.
-//! Each rule was model-checked before it was built, and `crates/promotion/tests/model` checks this code again.
+//! Covers the transition table, the proof of fencing, candidate election and lease renewal. It performs no I/O: the
+//! failover coordinator calls [`step`], stores the record by compare-and-set, and only then runs the effects. Each rule
+//! was model-checked before it was implemented, and `crates/promotion/tests/model` checks this code too.
 
 pub mod agent;
 pub mod driver;
@@ -29,62 +30,63 @@ use tidegate_domain::{
     SyncMode,
 };
 
-/// What to do once the record is kept. Each may be run again: whoever takes over does.
+/// An action to run once the record is stored. Effects are idempotent, because a coordinator that takes over runs them
+/// again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Effect {
-    /// Under which incarnation and epoch. Whoever has seen a newer one does not obey.
+    /// The incarnation and epoch. An agent that has seen a newer stamp ignores the effect.
     pub stamp: Stamp,
-    /// What.
     pub act: Act,
 }
 
-/// What an effect does.
+/// The action of an [`Effect`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Act {
-    /// Ask these agents which epochs they saw, and bind them to nothing.
+    /// Query which epochs these agents have seen, without committing them to anything.
     Hear(Members),
-    /// Seal these agents with the stamp, and ask how far they are. A primary of an older epoch stops.
+    /// Seal these agents with the stamp, and query their WAL positions. A primary of an older epoch stops.
     Seal(Members),
-    /// The same in a switchover: the old primary cuts its writers at once, and sends its standbys all that it has before it stops.
+    /// Like `Seal`, for a switchover: the old primary cuts its writers immediately, and sends all of its WAL to its
+    /// standbys before it stops.
     HandOver(Members),
-    /// Have every proxy close its writers' sessions, whomever they led to, then confirm.
+    /// Have every proxy close all writer sessions, whatever their destination, and then confirm.
     CutRoutes,
-    /// Tell this member to become primary.
+    /// Instruct this member to become primary.
     Promote(MemberId),
-    /// Lead writers to this member.
+    /// Route writers to this member.
     Route(MemberId),
-    /// Make these members follow the primary.
+    /// Make these members replicate from the primary.
     Rebuild(Members),
 }
 
-/// What a step found.
+/// The result of one step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// The row of the table that applies; none: the record stands.
+    /// The transition that applies, or `None` if the record is unchanged.
     pub row: Option<&'static Row>,
-    /// The record to keep by compare-and-set before any effect is run; none: the one that was given stands.
+    /// The record to store by compare-and-set before any effect runs, or `None` if it is unchanged.
     pub record: Option<Record>,
-    /// What to run once the record is kept, or now if it stands.
+    /// The effects to run once the record is stored, or immediately if it is unchanged.
     pub effects: Vec<Effect>,
-    /// Time alone changes something then.
+    /// The next time at which the result could change without new facts.
     pub wake: Option<Mono>,
-    /// Why a primary that is down is left alone: nobody could follow it.
+    /// Set if the primary is down but is left alone, because no member could succeed it.
     pub held: Option<Obstacle>,
 }
 
-/// All that one step looks at.
+/// All inputs of one step.
 #[derive(Debug, Clone, Copy)]
 pub struct Question<'a> {
     pub(crate) record: &'a Record,
     pub(crate) facts: &'a Facts<'a>,
     pub(crate) times: &'a Times,
     pub(crate) limits: &'a Limits,
-    /// Since when this driver has watched this stage of this epoch, by its own clock.
+    /// When this coordinator began to observe this stage of this epoch, by its own clock.
     pub(crate) since: Mono,
     pub(crate) now: Mono,
 }
 
-/// What happened, with what it brings into the record.
+/// An event, with the data that it adds to the record.
 enum Event {
     Mustered(Roster),
     Lost,
@@ -99,21 +101,22 @@ enum Event {
     Returned,
 }
 
-/// What was found where nothing happened.
+/// The result of a step in which no event occurred.
 #[derive(Default)]
 struct Calm {
     wake: Option<Mono>,
     held: Option<Obstacle>,
 }
 
-/// The next step of a failover, or none: [`Question::step`].
+/// Computes the next step of a failover. See [`Question::step`].
 #[must_use]
 pub fn step(record: &Record, watch: Watch, facts: &Facts, times: &Times, limits: &Limits, now: Mono) -> Step {
     Question::new(record, watch, facts, times, limits, now).step()
 }
 
 impl<'a> Question<'a> {
-    /// `watch` is this driver's own; one of another epoch, stage or life of the store counts for nothing, and its waits begin now.
+    /// `watch` is this coordinator's own timer. If it belongs to another epoch, stage or store incarnation, it is
+    /// ignored and all waits start now.
     #[must_use]
     pub fn new(
         record: &'a Record,
@@ -127,7 +130,7 @@ impl<'a> Question<'a> {
         Self { record, facts, times, limits, since, now }
     }
 
-    /// The step that the facts alone lead to, or none.
+    /// The step that follows from the facts alone, without an operator request.
     #[must_use]
     pub fn step(&self) -> Step {
         observe(self).and_then(|event| self.take(event).ok_or_else(Calm::default)).unwrap_or_else(
@@ -141,13 +144,13 @@ impl<'a> Question<'a> {
         )
     }
 
-    /// Every standby, with what would speak against it if the primary stopped now.
+    /// Every standby, with the rejections that it would get if the primary stopped now.
     #[must_use]
     pub fn outlook(&self) -> Vec<(MemberId, Vec<Refusal>)> {
         elect::outlook(self)
     }
 
-    /// None where the table has no such row.
+    /// Applies `event`. Returns `None` if the table has no such transition.
     fn take(&self, event: Event) -> Option<Step> {
         let row = table::find(Stage::of(&self.record.phase), event.cue())?;
         let next = apply(self, event);
@@ -155,7 +158,7 @@ impl<'a> Question<'a> {
     }
 }
 
-/// What happened; or nothing did.
+/// Determines the event that has occurred, if any.
 fn observe(q: &Question) -> Result<Event, Calm> {
     if q.record.stamp.incarnation != q.facts.store {
         return recovered(q);
@@ -176,12 +179,13 @@ fn observe(q: &Question) -> Result<Event, Calm> {
     }
 }
 
-/// It began the timeline of this epoch, stopped before its first lease, and is a standby again: it takes a new epoch to promote it.
+/// Whether the candidate started this epoch's timeline, stopped before its first lease, and is a standby again.
+/// Promoting it then requires a new epoch.
 fn is_spent(q: &Question, m: &MemberFacts) -> bool {
     m.answer.is_some_and(|a| matches!(a.runs, Runs::Standby(r) if Epoch(r.timeline.into()) == q.record.stamp.epoch))
 }
 
-/// After a restore every member says which epochs it saw: the next one is above all of them.
+/// After a restore, collects the epochs that every member has seen. The next epoch is higher than all of them.
 fn recovered(q: &Question) -> Result<Event, Calm> {
     let heard = |m: &MemberFacts| m.answer.filter(|a| a.asked >= q.since);
     let living = || q.facts.members.iter().filter(|m| !m.destroyed);
@@ -197,11 +201,11 @@ fn recovered(q: &Question) -> Result<Event, Calm> {
     Ok(Event::Restored(seen.max(Some(q.record.stamp.epoch)).unwrap_or_default().next()))
 }
 
-/// A primary that is down is fenced if somebody could follow it. Routes and members come after.
+/// Fences a primary that is down, if some member could succeed it. Otherwise handles routes and membership.
 fn serving(q: &Question) -> Result<Event, Calm> {
     let primary = q.record.primary.and_then(|p| q.facts.member(p));
     if primary.is_some_and(|p| p.health == Health::Down) {
-        // without anybody to follow it, a fence would only end what may still serve
+        // Without a successor, fencing would only stop a primary that may still be serving.
         let held = elect::hopeless(q).or_else(|| elect::outruns(q));
         return if held.is_some() || q.facts.paused { Err(Calm { wake: None, held }) } else { Ok(Event::Lost) };
     }
@@ -222,19 +226,21 @@ fn serving(q: &Question) -> Result<Event, Calm> {
     }
 }
 
-/// Who belongs to the database now. Whom the primary counts is its own word alone: others are only asked to leave, so that
-/// a standby that is silent does not cost the primary when the store is away.
+/// Computes the current membership. Only the primary decides which members it acknowledges; others are merely marked as
+/// leaving, so that a silent standby does not take the primary down while the store is unreachable.
 fn muster(q: &Question) -> Roster {
     let old = q.record.roster;
     let named: Members = q.facts.members.iter().map(|m| m.id).collect();
     let staying: Members = q.facts.members.iter().filter(|m| is_here(q, m)).map(|m| m.id).collect();
     let primary = q.record.primary.map_or(Members::NONE, Members::only);
-    // Who has left stays barred while its agent is silent: its PostgreSQL may stream on, and would be counted again.
+    // A member that has left stays barred while its agent is silent, because its PostgreSQL may keep streaming and
+    // would be acknowledged again.
     let members = named.and(old.acknowledged);
     Roster { members, leaving: members.but(staying).but(primary), ..old }
 }
 
-/// Its agent answers, and its PostgreSQL runs. A driver that has just taken over has seen no silence yet, and believes the record until it hears better.
+/// Whether its agent responds and its PostgreSQL is running. A coordinator that has just taken over has observed no
+/// silence yet, and trusts the record until it learns otherwise.
 fn is_here(q: &Question, m: &MemberFacts) -> bool {
     let runs = m.answer.is_some_and(|answer| answer.runs != Runs::Nothing);
     m.silent < q.limits.silence && !m.destroyed && (runs || !q.record.roster.leaving.has(m.id))
@@ -270,8 +276,9 @@ fn apply(q: &Question, event: Event) -> Record {
             next.glass = None;
             next.heir = None;
             next.tried = Members::NONE;
-            // The restored record may name the wrong primary and the wrong members, so all are asked and none is believed. An
-            // acknowledged write is on the real primary and on as many standbys as count: one more than among standbys alone.
+            // The restored record may name the wrong primary and members, so query all of them and trust none. An
+            // acknowledged write is on the real primary as well as on the quorum of standbys, so the quorum grows by
+            // one.
             next.primary = None;
             let quorum = old.sync.quorum + u8::from(old.primary.is_some());
             let known: Members = q.facts.members.iter().map(|m| m.id).collect();
@@ -285,12 +292,12 @@ fn apply(q: &Question, event: Event) -> Record {
     next
 }
 
-/// What the record asks for as it stands. A driver that takes over runs it again.
+/// The effects that the record currently calls for. A coordinator that takes over runs them again.
 fn effects(record: &Record, facts: &Facts) -> Vec<Effect> {
     let all = record.roster.members;
     let acts = match &record.phase {
         Phase::Blocked(Obstacle::Unheard(silent)) => vec![Act::Hear(all.and(*silent))],
-        // a record of another life of the store binds nobody
+        // A record from another store incarnation is not binding on any member.
         _ if record.stamp.incarnation != facts.store => vec![Act::Hear(all)],
         Phase::Fencing if record.heir.is_some() => vec![Act::HandOver(all), Act::CutRoutes],
         Phase::Fencing | Phase::Blocked(_) => vec![Act::Seal(all), Act::CutRoutes],
@@ -321,7 +328,7 @@ impl Event {
 }
 
 impl Facts<'_> {
-    /// What a person accepted to lose in the promotion of this very epoch.
+    /// The loss that an operator has accepted for exactly this epoch's promotion.
     pub(crate) fn loss_accepted(&self, stamp: Stamp) -> Option<LossBound> {
         self.glass.filter(|g| g.stamp == stamp).map(|g| g.bound)
     }

@@ -1,27 +1,26 @@
-//! The terms of a lease: what the record must say for a primary to go on, and what it learns with it.
+//! Lease renewal: the conditions under which a primary may continue, and the state that it receives in return.
 //!
-//! INVARIANT: a lease is a compare-and-set on the record itself, so that it and a new epoch exclude each other.
+//! INVARIANT: a lease is a compare-and-set on the record itself, so a renewal and a new epoch exclude each other.
 
 use super::table::{self, Cue, Stage};
 use std::fmt;
 use tidegate_domain::{Incarnation, MemberId, Members, Phase, Record, Roster, Sample, Stamp, SyncMode};
 
-/// What a member's agent needs to know of a record.
+/// The part of a record that a member's agent needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Standing {
-    /// The stamp in force.
+    /// The current stamp.
     pub stamp: Stamp,
-    /// Who serves under it; nobody while a failover has no new primary yet.
+    /// The primary under that stamp. `None` while a failover has no new primary yet.
     pub primary: Option<MemberId>,
-    /// Who belongs to the database.
     pub roster: Roster,
-    /// A switchover has begun: the old primary still sends its log.
+    /// A switchover has begun, and the old primary is still sending its WAL.
     pub handover: bool,
-    /// How many standbys are known to hold each acknowledged write.
+    /// The number of standbys known to have each acknowledged write.
     pub quorum: u8,
 }
 impl Standing {
-    /// What `record` says; nothing if it belongs to another life of the store.
+    /// Summarises `record`. Returns `None` if it belongs to another store incarnation.
     #[must_use]
     pub fn of(record: &Record, store: Incarnation) -> Option<Self> {
         let primary = match record.phase {
@@ -40,46 +39,46 @@ impl Standing {
     }
 }
 
-/// What a primary says of itself when it asks for its lease.
+/// A primary's request for a lease, with its current status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Claim {
-    /// Under which it serves, or is about to.
+    /// The stamp under which it serves or is about to.
     pub stamp: Stamp,
-    /// Who.
     pub member: MemberId,
-    /// Whom it counts, itself included: from the sending of this claim it needs each of them when the store is away.
+    /// The members that it acknowledges, including itself. From the moment it sends this claim, it needs all of them
+    /// while the store is unreachable.
     pub counts: Members,
-    /// For whom its PostgreSQL waits.
+    /// The standbys that its PostgreSQL waits for.
     pub sync: SyncMode,
-    /// How far it is.
+    /// Its WAL position.
     pub sample: Option<Sample>,
 }
 
-/// Why there is no lease. The record stands.
+/// The reason a lease was denied. The record is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Denied {
-    /// The store was restored, and the record belongs to another life of it. Ask again; this says nothing of a newer epoch.
+    /// The store was restored, and the record belongs to another incarnation. Retry; this does not imply a newer epoch.
     Restored,
-    /// Another stamp is in force: whoever serves under an older one stops.
+    /// A newer stamp is current. A primary serving under an older one must stop.
     Superseded(Stamp),
-    /// The record has this stamp, older than the claim's: the store was put back from a copy, and does not know it. It may give a lease to
-    /// a primary of before, so that this one stops.
+    /// The record has this stamp, which is older than the claim's: the store was rolled back to a copy without knowing
+    /// it. It could grant a lease to an earlier primary, so this one must stop.
     Forgotten(Stamp),
-    /// Under this stamp somebody else is primary, or nobody yet.
+    /// Under this stamp, another member is primary or there is none yet.
     NotPrimary,
-    /// It does not count itself, or standbys that it waits for.
+    /// The claim omits the primary itself, or standbys that it waits for.
     Miscounted(Members),
-    /// Its data was exchanged for another database's.
+    /// Its data directory was replaced with another database's.
     OtherSystem,
-    /// Its log ends before what it has recorded: it was started on an old copy, and its standbys hold more.
+    /// Its WAL ends before its recorded position: it was started from an old copy, and its standbys have more.
     WentBack,
-    /// A later claim was here before it, and has its own lease.
+    /// A later claim arrived first, and was granted its own lease.
     Overtaken,
 }
 impl fmt::Display for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Restored => f.write_str("the store was restored, and the record is of another life of it"),
+            Self::Restored => f.write_str("the store was restored, and the record belongs to another incarnation of it"),
             Self::Superseded(stamp) => write!(f, "epoch {} is in force", stamp.epoch),
             Self::Forgotten(stamp) => write!(
                 f,
@@ -96,10 +95,11 @@ impl fmt::Display for Denied {
 }
 impl std::error::Error for Denied {}
 
-/// The record that gives `claim` its lease, to be kept by compare-and-set. The lease runs from before the claim was sent.
+/// Returns the record that grants `claim` its lease, to be stored by compare-and-set. The lease runs from just before
+/// the claim was sent.
 ///
 /// # Errors
-/// Says why there is none. Nothing has changed then.
+/// When the lease is denied. The record is then unchanged.
 pub fn renew(record: &Record, store: Incarnation, claim: &Claim) -> Result<Record, Denied> {
     if record.stamp.incarnation != store {
         return Err(Denied::Restored);
@@ -121,7 +121,8 @@ pub fn renew(record: &Record, store: Incarnation, claim: &Claim) -> Result<Recor
         | Phase::Blocked(_) => return Err(Denied::NotPrimary),
     };
     let roster = record.roster;
-    // A new primary begins with those that it has seen to hold all it has. Later only those may go that were asked to.
+    // A new primary starts with the members that it has seen catch up. After that, it may drop only members marked as
+    // leaving.
     let must = if first { Members::only(claim.member) } else { roster.acknowledged.but(roster.leaving) };
     let wrong = claim.sync.of.and(Members::only(claim.member)).but(claim.counts);
     if !wrong.is_empty() {
@@ -132,13 +133,14 @@ pub fn renew(record: &Record, store: Incarnation, claim: &Claim) -> Result<Recor
     }
     let is_overtaken = |(said, kept): (Sample, Sample)| said.position < kept.position && said.taken < kept.taken;
     if !first && claim.sample.zip(record.sample).is_some_and(is_overtaken) {
-        // The bound of a loss hangs on what the later one said. An old copy with a slow clock looks the same.
+        // The loss bound depends on the later claim's sample. An old copy with a slow clock looks the same.
         return Err(Denied::Overtaken);
     }
     if !first && claim.sample.zip(record.sample).is_some_and(|(said, kept)| said.position < kept.position) {
         return Err(Denied::WentBack);
     }
-    // A primary learns the roster from its renewals alone. So a claim by an old roster is put right: refused, it would come again for ever.
+    // A primary learns the membership only from its renewals. A claim based on an old membership is therefore
+    // corrected; if it were denied, it would be retried forever.
     let mut next = record.clone();
     next.roster.acknowledged = claim.counts.both(roster.members).and(must);
     next.roster.leaving = roster.leaving.but(Members::only(claim.member));
@@ -156,10 +158,10 @@ pub fn renew(record: &Record, store: Incarnation, claim: &Claim) -> Result<Recor
     Ok(next)
 }
 
-/// The fastest that the log has lately grown, in bytes a second. A peak fades by half in 90 renewals.
+/// The recent peak WAL rate, in bytes per second. A peak decays by half over 90 renewals.
 fn peak_rate(record: &Record, now: Option<Sample>) -> u64 {
     let rate = record.sample.zip(now).map_or(0, |(before, now)| {
-        // Renewals that follow each other closely would make a peak of one page.
+        // Without a minimum interval, one page written between two close renewals would look like a peak.
         let time = (now.taken - before.taken).0.max(250);
         now.position.lsn.beyond(before.position.lsn).saturating_mul(1000) / time
     });

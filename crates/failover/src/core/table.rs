@@ -1,8 +1,8 @@
-//! The failover as one table. What is not in it does not happen.
+//! The failover transition table. No other transitions are possible.
 
 use tidegate_domain::Phase;
 
-/// A [`Phase`] without what it carries.
+/// A [`Phase`] without its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stage {
     /// [`Phase::Steady`]
@@ -31,11 +31,11 @@ impl Stage {
             Phase::Blocked(_) => Self::Blocked,
         }
     }
-    /// Blocked is fencing that takes longer: a wait that has begun goes on.
+    /// Blocked is a prolonged form of Fencing, so a wait that has begun continues.
     pub(crate) fn watched(self) -> Self {
         if self == Self::Blocked { Self::Fencing } else { self }
     }
-    /// `STEADY`.
+    /// The upper-case name, such as `STEADY`.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -49,45 +49,42 @@ impl Stage {
     }
 }
 
-/// What moves a failover on.
+/// The event that triggers a transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cue {
-    /// The primary is down, and somebody could follow it.
+    /// The primary is down, and some member could succeed it.
     Lost,
-    /// A person asks for another primary.
+    /// An operator requested another primary.
     Asked,
-    /// The fence is proven, and nothing speaks against this candidate.
+    /// The fence is proven, and a candidate has no rejections.
     Chosen,
-    /// Something speaks against each of them, and no wait is left.
+    /// Every candidate was rejected, and all waits have expired.
     Refused,
     /// The candidate died, or took too long.
     Overdue,
-    /// The store gave the candidate its first lease.
+    /// The store granted the candidate its first lease.
     Leased,
-    /// Every proxy leads writers to the new primary.
+    /// Every proxy routes writers to the new primary.
     Routed,
-    /// Every member that runs follows the primary.
+    /// Every running member replicates from the primary.
     Whole,
-    /// A member answers that the primary does not count.
+    /// A member that the primary has not acknowledged is responding.
     Returned,
-    /// Members joined, fell silent or were taken from the configuration.
+    /// Members joined, went silent or were removed from the configuration.
     Mustered,
-    /// The store was restored, and not every member has said what it saw.
+    /// The store was restored, and some members have not reported their epochs.
     Unheard,
-    /// The store was restored, and all have.
+    /// The store was restored, and all members have reported their epochs.
     Restored,
 }
 
-/// One line of the table.
+/// One transition.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Before.
     pub from: Stage,
-    /// What happened.
     pub cue: Cue,
-    /// After.
     pub to: Stage,
-    /// Why, for people.
+    /// An explanation for operators.
     pub sentence: &'static str,
 }
 
@@ -95,34 +92,34 @@ const fn row(from: Stage, cue: Cue, to: Stage, sentence: &'static str) -> Row {
     Row { from, cue, to, sentence }
 }
 
-const MUSTERED: &str = "the members changed: the primary is asked to count them so";
+const MUSTERED: &str = "the membership changed: the primary is asked to apply it";
 const LOST: &str = "the primary is down: the epoch rises first, so that its lease cannot be renewed";
-const ASKED: &str = "a person asked for another primary: the epoch rises, and the old one hands over if it lives";
-const UNHEARD: &str = "the store was restored: nothing moves until every member has said which epochs it saw";
-const RESTORED: &str = "every member was heard: the epoch rises above all that any of them saw";
+const ASKED: &str = "an operator requested another primary: the epoch rises, and the old one hands over if it is alive";
+const UNHEARD: &str = "the store was restored: waiting for every member to report which epochs it saw";
+const RESTORED: &str = "every member has reported: the epoch rises above all that any of them saw";
 
-/// Every step that a failover can take.
+/// All failover transitions.
 pub const TABLE: &[Row] = &[
     row(Stage::Steady, Cue::Mustered, Stage::Steady, MUSTERED),
-    row(Stage::Steady, Cue::Returned, Stage::Rebuilding, "a member is back that does not follow the primary"),
+    row(Stage::Steady, Cue::Returned, Stage::Rebuilding, "a member has returned and is not replicating from the primary"),
     row(Stage::Steady, Cue::Lost, Stage::Fencing, LOST),
     row(Stage::Steady, Cue::Asked, Stage::Fencing, ASKED),
-    row(Stage::Fencing, Cue::Chosen, Stage::Promoting, "the fence is proven, and the most advanced candidate is told"),
-    row(Stage::Fencing, Cue::Refused, Stage::Blocked, "something speaks against every candidate"),
-    row(Stage::Blocked, Cue::Refused, Stage::Blocked, "something else speaks against every candidate"),
-    row(Stage::Blocked, Cue::Chosen, Stage::Promoting, "nothing speaks against a candidate any more"),
+    row(Stage::Fencing, Cue::Chosen, Stage::Promoting, "the fence is proven, and the most advanced candidate is being promoted"),
+    row(Stage::Fencing, Cue::Refused, Stage::Blocked, "every candidate was rejected"),
+    row(Stage::Blocked, Cue::Refused, Stage::Blocked, "every candidate is still rejected, now for different reasons"),
+    row(Stage::Blocked, Cue::Chosen, Stage::Promoting, "a candidate has become eligible"),
     row(Stage::Promoting, Cue::Leased, Stage::Routing, "the new primary has its lease and accepts writes"),
-    row(Stage::Promoting, Cue::Overdue, Stage::Fencing, "the candidate did not come: it is fenced as well"),
+    row(Stage::Promoting, Cue::Overdue, Stage::Fencing, "the candidate failed to become primary, so it is fenced as well"),
     row(
         Stage::Routing,
         Cue::Routed,
         Stage::Rebuilding,
-        "proxies lead writers to the new primary, or are waited for no longer",
+        "proxies route writers to the new primary, or the wait for them has expired",
     ),
     row(Stage::Routing, Cue::Mustered, Stage::Routing, MUSTERED),
     row(Stage::Routing, Cue::Lost, Stage::Fencing, LOST),
     row(Stage::Routing, Cue::Asked, Stage::Fencing, ASKED),
-    row(Stage::Rebuilding, Cue::Whole, Stage::Steady, "every member that runs follows the primary"),
+    row(Stage::Rebuilding, Cue::Whole, Stage::Steady, "every running member replicates from the primary"),
     row(Stage::Rebuilding, Cue::Mustered, Stage::Rebuilding, MUSTERED),
     row(Stage::Rebuilding, Cue::Lost, Stage::Fencing, LOST),
     row(Stage::Rebuilding, Cue::Asked, Stage::Fencing, ASKED),
@@ -140,7 +137,7 @@ pub const TABLE: &[Row] = &[
     row(Stage::Blocked, Cue::Restored, Stage::Fencing, RESTORED),
 ];
 
-/// The row for `cue` in `from`; none: it changes nothing there.
+/// The transition for `cue` in stage `from`, if there is one.
 pub(crate) fn find(from: Stage, cue: Cue) -> Option<&'static Row> {
     TABLE.iter().find(|r| (r.from, r.cue) == (from, cue))
 }

@@ -1,29 +1,32 @@
-//! How long each promise lasts, and how long whoever relies on its end must wait.
+//! Lease and promise durations, and how long to wait before relying on their expiry.
 
 use tidegate_domain::Millis;
 
-/// The lengths that a database's driver and all its agents must share. What waits is worked out from what runs, so that the
-/// two cannot be set against each other.
+/// The durations that a database's coordinator and all of its agents must share. Waits are derived from the lease, so
+/// the two cannot be configured inconsistently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Times {
-    /// How long a primary may serve by one renewal, or by the confirmations of all its members: from before it asked. One length
-    /// for both, so that a member that joins meanwhile, and promised nothing, is covered by the wait for the lease.
+    /// How long a primary may serve on one renewal, or on confirmations from all of its members, counted from before
+    /// the request. Both use the same duration, so the wait for the lease also covers a member that joined meanwhile
+    /// and made no promise.
     pub lease: Millis,
-    /// How long the guard may take to stop PostgreSQL after a lease has ended.
+    /// How long the watchdog may take to stop PostgreSQL after a lease expires.
     pub guard: Millis,
-    /// How wrong any clock may run, in millionths.
+    /// Maximum clock drift, in parts per million.
     pub drift_ppm: u64,
 }
 impl Times {
-    /// A lease of 4 s, half a second for the guard, clocks that lose or gain a second in a quarter of an hour.
+    /// A 4 s lease, 0.5 s for the watchdog, and clocks that drift by about one second in 15 minutes.
     pub const DEFAULT: Self = Self { lease: Millis(4000), guard: Millis(500), drift_ppm: 1000 };
 
-    /// How long a driver waits after the fence was recorded: then the slowest clock has ended the lease, and the guard has acted.
+    /// How long a coordinator waits after the fence is recorded. By then the lease has expired on the slowest clock,
+    /// and the watchdog has acted.
     #[must_use]
     pub fn wait(&self) -> Millis {
         self.outlasts(self.lease, self.guard)
     }
-    /// How long an agent keeps a promise, from when it was asked: longer than the asking primary may rely on it.
+    /// How long an agent keeps a promise, counted from the request. This is longer than the requesting primary may rely
+    /// on it.
     #[must_use]
     pub fn promise(&self) -> Millis {
         self.outlasts(self.lease, Millis(0))
@@ -36,22 +39,22 @@ impl Times {
     }
 }
 
-/// What a driver accepts, and for how long it waits for others.
+/// The coordinator's limits and timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Limits {
-    /// The most that a candidate may lack: the age of its newest heartbeat at the primary's last sign of life.
+    /// Maximum lag of a candidate: the age of its latest heartbeat when the primary was last seen alive.
     pub lag: Millis,
-    /// How long the primary may have lived after it last recorded how far it was.
+    /// How long the primary may have stayed alive after it last recorded its WAL position.
     pub recorded: Millis,
-    /// How long after the fence candidates may still answer before the best of those that did is taken, or nobody is.
+    /// How long candidates have to respond after the fence, before the election uses the responses that it has.
     pub answer: Millis,
-    /// How long a candidate may take from the order to its first lease.
+    /// How long a candidate may take from the promote command to its first lease.
     pub promotion: Millis,
-    /// A member whose agent is silent for so long, or whose PostgreSQL is gone, is asked to leave the members.
+    /// A member is marked as leaving when its agent is silent, or its PostgreSQL is stopped, for this long.
     pub silence: Millis,
 }
 impl Limits {
-    /// 10 s of lag and of silence, one second for answers, a minute for a promotion: it replays all that was received.
+    /// 10 s of lag and of silence, 1 s for responses, and one minute for a promotion, which replays all received WAL.
     pub const DEFAULT: Self = Self {
         lag: Millis(10_000),
         recorded: Millis(10_000),
@@ -60,7 +63,7 @@ impl Limits {
         silence: Millis(10_000),
     };
 
-    /// The usual ones, with another limit of lag. Time in which the primary recorded nothing may be as long.
+    /// The defaults with a different lag limit. The limit on unrecorded time is raised to match.
     #[must_use]
     pub fn with_lag(lag: Millis) -> Self {
         Self { lag, recorded: lag.max(Self::DEFAULT.recorded), ..Self::DEFAULT }

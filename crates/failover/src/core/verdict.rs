@@ -1,33 +1,35 @@
-//! The verdict on a member: whether it is lost, or how its place is.
+//! The health verdict on a database member, from its liveness and the health of its region.
 
 use tidegate_domain::{Health, Millis};
 
-/// So many questions in a row must have been left unanswered.
+/// The number of consecutive unanswered status requests before a member can be Down.
 const QUESTIONS: u32 = 2;
-/// And for so long there was no sign of life. A primary renews its lease twice within it.
+/// The time without a sign of life that is also required. A primary renews its lease twice within it.
 const SILENCE: Millis = Millis(1000);
-/// The same where a primary's answers and renewals end together: then one renewal that is half its interval late is enough.
+/// Replaces [`SILENCE`] when a primary's responses and renewals stop together. One renewal that is half an interval
+/// late is then enough.
 const SUDDEN: Millis = Millis(750);
-/// A PostgreSQL that has crashed may start again in its place within this.
+/// Time allowed for a crashed PostgreSQL to restart in place.
 const RESTART: Millis = Millis(2500);
 
-/// What whoever drives has seen of one member itself.
+/// The coordinator's own observations of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signs {
-    /// The record says that it serves.
+    /// The record says that it is the serving primary.
     pub serves: bool,
-    /// Questions that its agent has left unanswered since it answered last.
+    /// Status requests that its agent has not answered since its last response.
     pub unanswered: u32,
-    /// Since its last sign of life: an answer of its agent, or a renewal of its lease. Only time in which there could have been one counts.
+    /// Time since its last response or lease renewal. Only counts time in which one could have been observed.
     pub silent: Millis,
-    /// Its last renewal came while questions went unanswered: it has been out of reach and alive.
+    /// Its last renewal arrived while requests went unanswered, so it has been unreachable but alive.
     pub out_of_reach: bool,
-    /// So long after its last renewal its agent said that it holds no lease; zero if it holds one.
+    /// How long after its last renewal its agent reported holding no lease. Zero if it holds one.
     pub unleased: Millis,
 }
 
-/// A member that gives no sign of life is down, and so is a primary whose agent lives and comes by no lease. Else a primary is well, however its place looks from outside: a failover would end
-/// what serves. Any other member is as well as its place.
+/// A member is Down if it shows no sign of life, as is a primary whose agent is alive but cannot get a lease. Otherwise
+/// a primary is Healthy regardless of its region's verdict, since a failover would stop a working database. Any other
+/// member has the health of its region.
 #[must_use]
 pub fn verdict(place: Health, signs: Signs) -> Health {
     let enough = if signs.serves && !signs.out_of_reach { SUDDEN } else { SILENCE };
@@ -53,16 +55,16 @@ mod tests {
             unleased: Millis(0),
         };
         for place in [Health::Healthy, Health::Degraded, Health::Down, Health::Unknown] {
-            assert_eq!(verdict(place, signs(true, 0, 60_000)), Health::Healthy, "nobody asked");
+            assert_eq!(verdict(place, signs(true, 0, 60_000)), Health::Healthy, "no request was sent");
             assert_eq!(verdict(place, signs(true, 9, 999)), Health::Healthy, "it renews its lease");
-            assert_eq!(verdict(place, signs(true, 1, 1500)), Health::Healthy, "one question may be lost");
+            assert_eq!(verdict(place, signs(true, 1, 1500)), Health::Healthy, "one request may be lost");
             assert_eq!(verdict(place, signs(true, 2, 1500)), Health::Down);
             assert_eq!(verdict(place, signs(false, 2, 1500)), Health::Down);
             assert_eq!(verdict(place, signs(false, 0, 0)), place);
             let sudden = |unanswered, ms| Signs { out_of_reach: false, ..signs(true, unanswered, ms) };
             assert_eq!(verdict(place, sudden(2, 749)), Health::Healthy);
             assert_eq!(verdict(place, sudden(2, 750)), Health::Down);
-            assert_eq!(verdict(place, sudden(1, 2500)), Health::Healthy, "a pause costs one question");
+            assert_eq!(verdict(place, sudden(1, 2500)), Health::Healthy, "a pause loses only one request");
             let gray = |serves, ms| Signs { unleased: Millis(ms), ..signs(serves, 0, 0) };
             assert_eq!(verdict(place, gray(true, 2499)), Health::Healthy, "it may start again");
             assert_eq!(verdict(place, gray(true, 2500)), Health::Down);

@@ -1,54 +1,55 @@
-//! What people ask of a database. A wish is one step of the table or a refusal: nothing of it waits anywhere to be fulfilled later.
+//! Operator requests for a database. Each results in one transition or an error; none is queued for later.
 
 use super::elect::{self, Election};
 use super::{BreakGlass, Event, Facts, MemberFacts, Question, Runs, Stage, Step, recovered};
 use tidegate_domain::{Health, LossBound, MemberId, Members, Millis, Obstacle, Phase};
 
-/// Well above the age of a heartbeat in an answer that is a second old.
+/// Comfortably above the age of a heartbeat in a response that is one second old.
 const BACKLOG_MAX: Millis = Millis(5_000);
 
-/// What a person asks for.
+/// An operator's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wish {
-    /// The primary hands over to the first of these against which nothing speaks.
+    /// Switch over to the first of these members that has no rejections.
     Switchover(Members),
-    /// A database without a working primary gets one.
+    /// Promote a member because the database has no working primary.
     Promote {
-        /// One of these; none: the best.
+        /// The allowed candidates. `None` means any.
         among: Option<Members>,
-        /// The loss that is accepted. It counts only once the fence is proven, when the loss can be named.
+        /// The accepted data loss. It applies only once the fence is proven, when the loss can be quantified.
         loss: Option<LossBound>,
     },
-    /// After a restore of the store: these members are destroyed, and never come back as they were.
+    /// After a restore of the store: attests that these members are destroyed and will never return with their old
+    /// state.
     Vouch(Members),
 }
 
-/// Why a wish is not fulfilled. Nothing has changed.
+/// The reason a request was declined. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Declined {
-    /// The primary is where it is wanted.
+    /// The primary is already one of the requested members.
     Already,
-    /// The primary serves: a switchover moves it.
+    /// The primary is serving; use a switchover to move it.
     Serves,
-    /// There is no primary that could hand over.
+    /// There is no primary to switch over from.
     NoPrimary,
-    /// An heir would wait for the end of a log that the primary's agent cannot read.
+    /// The switchover target would wait for the end of a WAL that the primary's agent cannot read.
     EndUnknown,
-    /// The heir holds so much log that it has not replayed: writers would wait for all of it.
+    /// The switchover target has this much unreplayed WAL, and writers would have to wait for all of it.
     Backlog(MemberId, Millis),
-    /// A failover is under way, and goes on by itself within seconds.
+    /// A failover is in progress, and will continue automatically within seconds.
     UnderWay(Stage),
-    /// No restore waits for these members: there was none, or they have answered.
+    /// No restore is waiting for these members: there was none, or they have responded.
     NotMissed(Members),
-    /// This speaks against it.
+    /// The request is blocked for this reason.
     Obstacle(Obstacle),
 }
 
 impl Question<'_> {
-    /// The step that fulfils `wish`, to be kept as any other.
+    /// Returns the step that fulfils `wish`. It must be stored like any other step.
     ///
     /// # Errors
-    /// Says why there is none.
+    /// When the request is declined.
     pub fn grant(&self, wish: Wish) -> Result<Step, Declined> {
         let under_way = || Declined::UnderWay(Stage::of(&self.record.phase));
         let step = match (wish, &self.record.phase) {
@@ -70,7 +71,7 @@ impl Question<'_> {
         self.record.primary.and_then(|p| self.facts.member(p)).is_some_and(|p| p.health == Health::Down)
     }
 
-    /// Judged before the fence: a refusal then costs no write.
+    /// Picks the switchover target. This happens before fencing, so that a refusal does not interrupt writes.
     fn heir(&self, among: Members) -> Result<MemberId, Declined> {
         let mut judged = self.outlook();
         judged.retain(|(id, _)| among.has(*id));
@@ -93,7 +94,7 @@ impl Question<'_> {
         Ok(self.take(Event::Asked(Some(heir))))
     }
 
-    /// By how much of the primary's time a standby's replay is behind, where that is too much for a switchover.
+    /// A standby's replay lag in the primary's time, if it is too large for a switchover.
     fn backlog(&self, member: MemberId) -> Option<Millis> {
         let (sample, answer) = self.record.sample.zip(self.facts.member(member)?.answer)?;
         let Runs::Standby(replica) = answer.runs else { return None };
@@ -101,7 +102,7 @@ impl Question<'_> {
         (replica.replayed < Some(sample.position.lsn) && behind > BACKLOG_MAX).then_some(behind)
     }
 
-    /// Begins the failover that automation would have begun.
+    /// Starts the failover that automation would have started.
     fn fence(&self, among: Option<Members>) -> Result<Option<Step>, Declined> {
         if !self.is_primary_down() {
             return Err(Declined::Serves);
@@ -121,7 +122,7 @@ impl Question<'_> {
         let q = Question { facts: &Facts { glass, ..*self.facts }, ..*self };
         match elect::elect(&q, among) {
             Election::Chosen(choice) => Ok(q.take(Event::Chosen(choice))),
-            // This driver has just taken over, and proves the fence anew.
+            // This coordinator has just taken over, and must prove the fence again.
             Election::Wait(_) => Err(Declined::UnderWay(Stage::Fencing)),
             Election::Blocked(why) => Err(Declined::Obstacle(why)),
         }

@@ -1,4 +1,4 @@
-//! The failover of one database: every step of the table, every refusal of a candidate, and what a lease asks for.
+//! Database failover: every transition, every candidate rejection, and the conditions for a lease.
 
 use tidegate_domain::{
     Choice, Epoch, FencedBy, Health, Incarnation, Jurisdiction, Loss, LossBound, Lsn, MemberId, Members, MilliRps,
@@ -12,7 +12,7 @@ use tidegate_failover::core::{
 const A: MemberId = MemberId(0);
 const B: MemberId = MemberId(1);
 const C: MemberId = MemberId(2);
-/// When the fence was recorded, and when its wait is over for sure.
+/// When the fence was recorded. Its wait is certainly over at `LATER`.
 const BEGUN: Mono = Mono(100_000_000_000);
 const LATER: Mono = Mono(110_000_000_000);
 
@@ -27,7 +27,7 @@ fn only<T: Copy>(all: &[T]) -> T {
     all[0]
 }
 
-/// A database of three, whose primary A is down and which replicates without waiting.
+/// A database of three members with asynchronous replication, whose primary A is down.
 struct Case {
     record: Record,
     store: Incarnation,
@@ -136,7 +136,7 @@ impl Case {
     fn phase(&self) -> Phase {
         self.step().record.expect("a step").phase
     }
-    /// What speaks against `id`, with nobody else to choose.
+    /// The rejections of `id` when no other member is eligible.
     fn against(&mut self, id: MemberId) -> Vec<Refusal> {
         for other in self.members.iter_mut().filter(|m| m.id != id) {
             other.permitted = false;
@@ -148,7 +148,7 @@ impl Case {
 
 #[test]
 fn the_table_and_its_drawing_stand_in_the_docs() {
-    let page = include_str!("../../../../docs/promotion.md");
+    let page = include_str!("../../../../docs/concepts/database-failover.md");
     let after_a_restore = |cue: Cue| matches!(cue, Cue::Unheard | Cue::Restored);
     let mut drawing = String::from("```mermaid\nstateDiagram-v2\n    [*] --> STEADY\n");
     let mut rows = String::from("| from | event | to | |\n|---|---|---|---|\n");
@@ -160,8 +160,8 @@ fn the_table_and_its_drawing_stand_in_the_docs() {
         }
     }
     drawing += "```\n";
-    assert!(page.contains(&drawing), "the drawing is this now:\n{drawing}");
-    assert!(page.contains(&rows), "the table is this now:\n{rows}");
+    assert!(page.contains(&drawing), "the diagram should now be:\n{drawing}");
+    assert!(page.contains(&rows), "the table should now be:\n{rows}");
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn the_best_is_waited_for_but_not_for_ever() {
     case.of(B).answer = None;
     case.now = BEGUN + Times::DEFAULT.wait();
     case.answer(C).asked = case.now;
-    assert_eq!(case.step().record, None, "B may be further");
+    assert_eq!(case.step().record, None, "B may be ahead");
     case.now = LATER;
     assert_eq!(case.phase(), Phase::Promoting(C));
 }
@@ -281,7 +281,7 @@ fn a_confirmed_stop_needs_no_wait() {
     not_proven(&|case| case.answer(A).leased = true);
     not_proven(&|case| case.answer(A).runs = Runs::Primary);
     not_proven(&|case| case.record.tried = set(&[MemberId(9)]));
-    // read before the stop was heard, or at the same moment
+    // The positions were read before the stop was confirmed, or at the same moment.
     not_proven(&|case| [B, C].iter().for_each(|id| case.answer(*id).asked = heard));
 }
 
@@ -296,7 +296,7 @@ fn without_a_gate_only_the_proxies_prove_the_fence() {
     case.proxies.stamp = stamp(4);
     assert_eq!(case.phase(), Phase::Blocked(Obstacle::Uncut(3)), "a cut of an older epoch");
     case.proxies = Proxies::default();
-    assert_eq!(case.phase(), Phase::Blocked(Obstacle::Uncut(1)), "nobody to confirm is no confirmation");
+    assert_eq!(case.phase(), Phase::Blocked(Obstacle::Uncut(1)), "without proxies, the cut cannot be confirmed");
 }
 
 #[test]
@@ -340,7 +340,7 @@ fn lag_is_the_age_of_the_heartbeat_at_the_last_sign_of_life() {
     case.of(C).permitted = false;
     assert_eq!(case.phase(), Phase::Promoting(B));
 
-    // all that was recorded is there: however idle the primary was, nothing is missing
+    // It has all recorded WAL, so nothing is missing however idle the primary was.
     assert_eq!(lag(1000, None, None), None);
     assert_eq!(lag(1000, Some(0), Some(61_000)), None);
     let lost = |lag, bytes| Some(Refusal::Lagging { lag: Millis(lag), limit, bytes });
@@ -362,13 +362,13 @@ fn where_writes_wait_for_standbys_enough_of_them_are_read() {
     let mut case = Case::sync();
     case.of(B).health = Health::Unknown;
     let behind = Refusal::Behind { of: B, bytes: 100 };
-    assert_eq!(only(&case.against(C)), behind, "B may hold what was acknowledged");
+    assert_eq!(only(&case.against(C)), behind, "B may have acknowledged writes");
 
     let mut case = Case::sync();
     case.of(B).answer = None;
     let few = Obstacle::TooFewRead { read: 1, needed: 2, silent: set(&[B]) };
     assert_eq!(case.phase(), Phase::Blocked(few));
-    // with two of two, one of them is enough
+    // With a quorum of two out of two, reading one is enough.
     case.record.sync.quorum = 2;
     assert_eq!(case.phase(), Phase::Promoting(C));
 }
@@ -431,7 +431,7 @@ fn blocked_says_the_least_that_would_lift_it_and_goes_on_by_itself() {
     (case.of(B).permitted, case.of(B).capacity, case.of(C).health) = (false, None, Health::Down);
     case.of(A).capacity = None;
     let Phase::Blocked(why) = case.phase() else { panic!("blocked") };
-    assert_eq!(why.lifted_by(), ["member 2: the probers see it serve"]);
+    assert_eq!(why.lifted_by(), ["member 2: the probers report it healthy"]);
     case.record.phase = Phase::Blocked(why);
     assert_eq!(case.step().record, None, "it is written once");
     case.of(C).capacity = None;
@@ -466,10 +466,10 @@ fn routes_and_members_follow_the_new_primary() {
     assert_eq!((&case.record.phase, only(&step.effects).act), (&Phase::Rebuilding, Act::Rebuild(set(&[A, C]))));
     assert_eq!(case.step().record, None);
     case.record.roster.acknowledged = set(&[B, C]);
-    assert_eq!(case.step().record, None, "A answers and does not follow yet");
+    assert_eq!(case.step().record, None, "A responds but is not replicating yet");
     case.of(A).silent = Limits::DEFAULT.silence;
     case.record = case.step().record.unwrap();
-    assert_eq!(case.phase(), Phase::Steady, "nobody waits for a dead one");
+    assert_eq!(case.phase(), Phase::Steady, "a dead member is not waited for");
 }
 
 #[test]
@@ -479,12 +479,12 @@ fn who_falls_silent_is_asked_to_leave_and_who_is_back_is_rebuilt() {
     assert_eq!(case.step().record, None);
     case.of(C).silent = Limits::DEFAULT.silence;
     let roster = case.step().record.unwrap().roster;
-    assert_eq!((roster.leaving, roster.acknowledged), (set(&[C]), set(&[A, B, C])), "only the primary strikes it");
-    // the primary has
+    assert_eq!((roster.leaving, roster.acknowledged), (set(&[C]), set(&[A, B, C])), "only the primary removes it");
+    // The primary has removed it.
     case.record.roster = Roster { acknowledged: set(&[A, B]), ..roster };
     assert_eq!(case.step().record, None, "it stays barred");
     (case.of(C).silent, case.of(C).answer) = (Millis(0), None);
-    assert_eq!(case.step().record, None, "also for a driver that has just begun");
+    assert_eq!(case.step().record, None, "also for a coordinator that has just started");
     *case.of(C) = member(C, 900);
     case.record = case.step().record.unwrap();
     assert_eq!(case.record.roster.leaving, Members::NONE);
@@ -499,7 +499,7 @@ fn after_a_restore_everybody_is_heard_and_the_epoch_rises_above_all() {
         let step = case.step();
         case.record = step.record.unwrap();
         assert_eq!(case.record.phase, Phase::Blocked(Obstacle::Unheard(set(&[A]))));
-        assert_eq!(case.record.stamp, stamp(5), "nobody gets a lease by it");
+        assert_eq!(case.record.stamp, stamp(5), "no lease is granted under it");
         assert_eq!(only(&step.effects).act, Act::Hear(set(&[A, B, C])));
         assert_eq!(case.step().record, None);
 
@@ -572,7 +572,7 @@ fn a_candidate_s_first_lease_makes_it_primary() {
     record.tried = set(&[C]);
     let next = renew(&record, Incarnation(1), &claim(B, 5, &[B])).unwrap();
     assert_eq!((next.phase, next.primary, next.tried), (Phase::Routing, Some(B), Members::NONE));
-    assert_eq!(next.roster.acknowledged, set(&[B]), "nobody follows it yet");
+    assert_eq!(next.roster.acknowledged, set(&[B]), "no standby replicates from it yet");
     let row = TABLE.iter().find(|r| r.cue == Cue::Leased).unwrap();
     assert_eq!((row.from, row.to), (Stage::Promoting, Stage::Routing));
 }
@@ -611,10 +611,10 @@ fn a_candidate_that_is_chosen_again_lacks_what_it_lacked() {
     case.says(B, |r| r.timeline = 4);
     assert_eq!(case.choice().loss, first.loss);
     case.says(B, |r| r.timeline = 5);
-    assert_eq!(case.against(B), [Refusal::OtherTimeline { has: 5, wants: 3 }], "no epoch has begun that one");
+    assert_eq!(case.against(B), [Refusal::OtherTimeline { has: 5, wants: 3 }], "no epoch has started that timeline");
     case.of(C).permitted = true;
     case.says(C, |r| r.timeline = 4);
-    assert_eq!(case.against(C), [Refusal::OtherTimeline { has: 4, wants: 3 }], "nobody has told it to");
+    assert_eq!(case.against(C), [Refusal::OtherTimeline { has: 4, wants: 3 }], "it was never instructed to promote");
 }
 
 #[test]
@@ -632,7 +632,7 @@ fn only_those_that_were_asked_to_leave_may_go() {
     let stranger = MemberId(9);
     let stale = Claim { sync: SyncMode { quorum: 1, of: set(&[B, stranger]) }, ..claim(A, 5, &[A, B, stranger]) };
     let next = renew(&record, store, &stale).unwrap();
-    assert_eq!((next.roster, next.sync), (record.roster, record.sync), "a claim by an old roster is put right");
+    assert_eq!((next.roster, next.sync), (record.roster, record.sync), "a claim based on an old membership is corrected");
     record.roster.leaving = set(&[C]);
     let next = renew(&record, store, &claim(A, 5, &[A, B])).unwrap();
     assert_eq!((next.roster.acknowledged, next.roster.leaving), (set(&[A, B]), set(&[C])));
@@ -662,7 +662,7 @@ fn a_choice_says_what_proved_the_fence_and_what_may_be_lost() {
     let sample = Some(Sample { position: Position { timeline: 3, lsn: Lsn(1500) }, system: 7, taken: Wall(51_500) });
     let renewed = renew(&case.record, case.store, &Claim { sample, ..claim(A, 5, &[A, B, C]) }).unwrap();
     case.record = Record { phase: Phase::Fencing, ..renewed };
-    // B lacks 500 recorded bytes, and a lease of 4 s at 1,000 bytes a second may have followed.
+    // B is missing 500 recorded bytes, and a 4 s lease at 1,000 bytes per second may have followed.
     assert_eq!(case.choice().loss, Loss::Bounded { safe_until: Wall(50_000), span: Millis(5500), bytes: 4500 });
 }
 
@@ -697,7 +697,7 @@ fn an_heir_follows_with_the_whole_log_or_not_at_all() {
     let mut case = Case::fencing();
     case.record.heir = Some(C);
     *case.of(A) = MemberFacts { stopped: Some(BEGUN), ..member(A, 1000) };
-    assert_eq!(case.choice().to, A, "C lacks something, and nobody asked for B");
+    assert_eq!(case.choice().to, A, "C is missing WAL, and B was not requested");
     *case.of(C) = member(C, 1000);
     let choice = case.choice();
     assert_eq!((choice.to, choice.planned, choice.proof, choice.loss), (C, true, Proof::ConfirmedStop, Loss::Nothing));
@@ -712,7 +712,7 @@ fn while_automation_is_paused_a_person_begins_the_failover() {
     let case = Case { paused: true, ..Case::new(Phase::Steady) };
     assert_eq!(case.step().record, None);
     let record = case.grant(Wish::Promote { among: None, loss: Some(LossBound::Whatever) }).unwrap();
-    assert_eq!((record.phase, record.glass), (Phase::Fencing, None), "no loss is accepted before it can be named");
+    assert_eq!((record.phase, record.glass), (Phase::Fencing, None), "no loss is accepted before it can be quantified");
     assert_eq!(Case { paused: true, ..Case::fencing() }.phase(), Phase::Promoting(B));
 }
 
@@ -752,11 +752,11 @@ fn a_candidate_that_stopped_on_its_new_timeline_is_not_waited_for() {
 fn a_primary_that_serves_by_promises_is_not_fenced_for_standbys_that_lag() {
     let mut case = Case::new(Phase::Steady);
     [B, C].into_iter().for_each(|id| case.answer(id).promised = true);
-    assert_eq!(case.phase(), Phase::Fencing, "they could follow");
+    assert_eq!(case.phase(), Phase::Fencing, "they could succeed it");
     [B, C].into_iter().for_each(|id| case.says(id, |r| *r = Replica { heartbeat: Some(Wall(0)), ..replica(100) }));
     assert!(case.step().held.is_some() && case.step().record.is_none());
     case.answer(C).promised = false;
-    assert_eq!(case.phase(), Phase::Fencing, "it serves no more");
+    assert_eq!(case.phase(), Phase::Fencing, "it is no longer serving");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What each provider would answer.
+//! Each provider's responses.
 
 use super::{Failure, Scene, http_date};
 use crate::clock::iso;
@@ -21,11 +21,11 @@ pub(super) struct Asked {
     pub(super) kind: Kind,
     pub(super) head: Parts,
     body: Bytes,
-    /// Whose metadata service is asked.
+    /// The endpoint whose metadata service is queried.
     endpoint: String,
-    /// Below the feed's URL.
+    /// Path relative to the feed's URL.
     path: String,
-    /// Of the query, or of a form.
+    /// Query or form parameters.
     pairs: BTreeMap<String, String>,
 }
 
@@ -47,7 +47,7 @@ impl Asked {
         self.pairs.get(name).map_or("", String::as_str)
     }
 
-    /// The region for which it is signed, if rightly and within five minutes.
+    /// The region the request is signed for, if the signature is valid and dated within five minutes.
     fn signed(&self, scene: &Scene, service: &str) -> Option<&str> {
         let given = self.header("authorization");
         let region = given.split('/').nth(2)?;
@@ -143,7 +143,7 @@ pub(super) fn answer(asked: &Asked, scene: &Scene) -> Reply {
     }
 }
 
-/// Three zones around the figure, last changed days ago, and older prices of two.
+/// Three zones with prices around the set value, last changed days ago, plus older prices for two of them.
 fn aws_spot(asked: &Asked, scene: &Scene) -> Reply {
     let Some(region) = asked.signed(scene, "ec2") else {
         return (401, "<Response><Errors><Error><Code>AuthFailure</Code></Error></Errors></Response>".into());
@@ -217,7 +217,7 @@ fn azure_prices(asked: &Asked, scene: &Scene) -> Reply {
     ok(&json!({"BillingCurrency": "USD", "Items": items, "NextPageLink": link.map(String::from), "Count": items.len()}))
 }
 
-/// The figure is that of 2 cores and 8 GiB of N2.
+/// The set value is the price of 2 cores and 8 GiB of N2.
 fn gcp_skus(asked: &Asked, scene: &Scene) -> Reply {
     let mut all = Vec::new();
     for ((measure, region), price) in &scene.figures {
@@ -262,14 +262,14 @@ fn electricity_maps(asked: &Asked, scene: &Scene) -> Reply {
 
 fn watttime(asked: &Asked, scene: &Scene) -> Reply {
     let (region, at) = (asked.pair("region"), scene.datetime().replace('Z', "+00:00"));
-    // Pounds in a kilogram: not the poller's constant, so that each checks the other.
+    // Pounds per kilogram. Deliberately not the poller's constant, so that each checks the other.
     let point = |grams: i128| json!({"point_time": at, "value": number(grams * 2_204_622_621_849 / 1_000_000_000_000)});
     let data = scene.figure(Measure::Carbon(CarbonMethod::Marginal), region).map(point);
     let meta = json!({"region": region, "signal_type": asked.pair("signal_type"), "units": "lbs_co2_per_mwh"});
     ok(&json!({"data": data.as_slice(), "meta": meta}))
 }
 
-/// Every machine's notices, and two events of its own that are none.
+/// Every instance's eviction notices, plus two events for this instance that are not evictions.
 fn azure_events(asked: &Asked, scene: &Scene) -> Reply {
     let own = [("Freeze", &asked.endpoint, scene.date), ("Redeploy", &asked.endpoint, scene.date + Millis(86_400_000))];
     let all = own.into_iter().chain(scene.notices.iter().map(|(endpoint, end)| ("Preempt", endpoint, *end)));

@@ -1,6 +1,7 @@
-//! History as series: Remote Write 1.0 in, raw samples of the query API out.
+//! History in Prometheus: written with Remote Write 1.0 and read as raw samples from the query API.
 //!
-//! A record is a sample of its value, and one of each of its other times. Samples are floats: 15 digits come back exactly.
+//! A record is one sample for its value and one for each of its other timestamps. Samples are floats, so 15 digits
+//! survive exactly.
 
 use super::Entry;
 use crate::focus::CostRecord;
@@ -20,7 +21,7 @@ const READING: [&str; 3] =
     ["tidegate_history_reading", "tidegate_history_reading_at_ms", "tidegate_history_reading_fresh_until_ms"];
 const COST: [&str; 2] = ["tidegate_history_cost_dollars", "tidegate_history_cost_start_ms"];
 const DAY: i64 = 86_400_000;
-/// Of one query.
+/// Time range of one query.
 const WINDOW: i64 = DAY / 4;
 
 #[derive(Message)]
@@ -80,7 +81,7 @@ impl Remote {
         })
     }
 
-    /// Labels by name and samples by time, as the protocol demands.
+    /// Sorts labels by name and samples by time, as the protocol requires.
     fn encode(&self, entries: &[Entry]) -> Vec<u8> {
         let mut series = BTreeMap::<Labels, BTreeMap<i64, f64>>::new();
         let mut put = |names: &[&str], own: &[(&str, &str)], at: Wall, values: &[f64]| {
@@ -91,7 +92,7 @@ impl Remote {
                 series.entry(labels).or_default().insert(at.0, *value);
             }
         };
-        // By way of text: the nearest float is printed as the same digits again.
+        // Convert through text, so the nearest float prints as the same digits.
         let float = |value| decimal::show(value).parse().unwrap_or(f64::NAN);
         for entry in entries {
             match entry {
@@ -128,7 +129,8 @@ impl Remote {
         }
     }
 
-    /// This server's records with `from <= time < to`, by time. Every server books the same hours: together they would count twice.
+    /// This server's records with `from <= time < to`, by time. Every server records the same hours, so combining them
+    /// would double count.
     async fn records<T, const N: usize>(
         &self,
         names: [&str; N],
@@ -142,7 +144,7 @@ impl Remote {
         let mut all = Vec::new();
         for start in (from..to).step_by(WINDOW as usize) {
             let end = to.min(start + WINDOW);
-            // A second more at each end: whether a range holds its first moment depends on the version.
+            // Add a second at each end, because whether a range includes its start depends on the Prometheus version.
             let span = (end - start) / 1000 + 3;
             let (wanted, history, server) = (names.join("|"), &self.place.name, &self.server);
             let query = format!("{{__name__=~\"{wanted}\",history=\"{history}\",server={server:?}}}[{span}s]");
@@ -159,7 +161,7 @@ impl Remote {
                     parts[part] = sample.1;
                 }
             }
-            // A record with a part missing is on its way in.
+            // Skip records with a missing part: they are still being written.
             joined.retain(|(at, _), parts| (start..end).contains(at) && parts.iter().all(|part| !part.is_empty()));
             for ((at, labels), parts) in joined {
                 all.push(

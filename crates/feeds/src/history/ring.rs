@@ -1,7 +1,7 @@
-//! The ring on disk: `readings/HOUR.v1` and `costs/HOUR.v1`, lines of `CRC-32 ROW`.
+//! Size-bounded history on disk: `readings/HOUR.v1` and `costs/HOUR.v1`, with lines of `CRC-32 ROW`.
 //!
-//! Files are only appended to and removed whole, and each line vouches for itself. So a reader needs no lock, and a torn
-//! write costs its own line alone. What is written twice, by a write that was tried again, is read once.
+//! Files are only appended to or deleted whole, and each line has its own checksum. Readers therefore need no lock, and
+//! a torn write loses only one line. Duplicate lines from a retried write are read once.
 
 use super::Entry;
 use crate::focus::CostRecord;
@@ -37,8 +37,8 @@ fn checked(line: &[u8]) -> Option<&str> {
 fn failed(path: &Path) -> impl Fn(io::Error) -> Trouble {
     move |error| {
         let fix = match error.kind() {
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "make room on that disk, or lower `maxSize`",
-            _ => "check that this is the history's directory, and whose it is",
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free space on that disk, or lower `maxSize`",
+            _ => "check the history directory's path and ownership",
         };
         Cause::Disk.says(format!("{}: {error}", path.display()), fix)
     }
@@ -56,7 +56,7 @@ fn sizes(directory: &Path) -> Result<BTreeMap<i64, u64>, Trouble> {
     Ok(sizes)
 }
 
-/// The writer. Readings and costs have half of the room each, so that neither pushes the other out.
+/// The ring's writer. Readings and costs each get half of the space, so neither evicts the other.
 #[derive(Debug)]
 pub(super) struct Ring {
     halves: [Half; 2],
@@ -97,7 +97,7 @@ impl Ring {
             };
             texts.entry((half, hour(at))).or_default().push_str(&line(&row));
         }
-        // All are tried: a half that is full does not stop the other.
+        // Attempt every write, so that one full half does not block the other.
         let results: Vec<_> = texts.iter().map(|((half, hour), text)| self.halves[*half].append(*hour, text)).collect();
         results.into_iter().collect()
     }
@@ -106,7 +106,7 @@ impl Ring {
 impl Half {
     fn append(&mut self, hour: i64, text: &str) -> Result<(), Trouble> {
         let path = file_of(&self.directory, hour);
-        // With the byte that may have to end a torn line.
+        // One extra byte for the newline that may be needed after a torn line.
         let needed = text.len() as u64 + 1;
         if self.sizes.get(&hour).unwrap_or(&0) + needed > self.room {
             return Err(Cause::Refused.says(format!("{} alone would fill the ring", path.display()), "raise `maxSize`"));
@@ -139,21 +139,21 @@ impl Half {
     }
 }
 
-/// Reads a ring, whether or not a server writes to it. It blocks, and changes nothing.
+/// Reads a ring, even while a server writes to it. Blocking and read-only.
 #[derive(Debug, Clone)]
 pub struct RingReader(PathBuf);
 
 impl RingReader {
-    /// Of the history's directory.
+    /// Creates a reader for the history directory.
     #[must_use]
     pub fn new(directory: &Path) -> Self {
         Self(directory.into())
     }
 
-    /// As [`History::readings`](crate::History::readings). Damaged lines are left out, with a warning in the log.
+    /// Like [`History::readings`](crate::History::readings). Damaged lines are skipped, with a warning in the log.
     ///
     /// # Errors
-    /// The directory is no ring, or cannot be read.
+    /// The directory is not a ring, or cannot be read.
     pub fn readings(&self, from: Wall, to: Wall) -> Result<Vec<Reading>, Trouble> {
         let mut all = self.rows(READINGS, from, to, trace::from_row)?;
         all.retain(|reading| (from..to).contains(&reading.available_at));
@@ -161,10 +161,10 @@ impl RingReader {
         Ok(all)
     }
 
-    /// As [`History::costs`](crate::History::costs).
+    /// Like [`History::costs`](crate::History::costs).
     ///
     /// # Errors
-    /// The directory is no ring, or cannot be read.
+    /// The directory is not a ring, or cannot be read.
     pub fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, Trouble> {
         let mut all = self.rows(COSTS, from, to, CostRecord::from_row)?;
         all.retain(|record| from < record.end && record.end <= to);
@@ -177,7 +177,7 @@ impl RingReader {
         for at in sizes(&directory)?.into_keys().filter(|at| (hour(from)..=hour(to)).contains(at)) {
             let path = file_of(&directory, at);
             let bytes = match fs::read(&path) {
-                // The ring has turned meanwhile.
+                // The file was evicted since the directory was listed.
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 other => other.map_err(failed(&path))?,
             };
@@ -190,7 +190,7 @@ impl RingReader {
                 }
             }
             if damaged > 0 {
-                tracing::warn!(file = %path.display(), damaged, "lines of history are left out");
+                tracing::warn!(file = %path.display(), damaged, "skipped damaged lines of history");
             }
         }
         Ok(all)

@@ -41,7 +41,7 @@ async fn post(
 
 /// The mean of each zone's newest price: a pool is spread over its zones.
 pub(super) async fn spot(caller: &mut Caller, subject: &Subject) -> Found {
-    // From now on: that is the price in force in each zone, however long ago it was set.
+    // Starting from now returns the current price in each zone, however long ago it was set.
     let (start, mut token, mut zones) = (their_now(caller), String::new(), BTreeMap::new());
     for _ in 0..PAGES_MAX {
         let form = [
@@ -94,7 +94,7 @@ fn spot_page(xml: &str, subject: &Subject, zones: &mut BTreeMap<String, (Wall, i
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Products {
-    /// Each is JSON again.
+    /// Each entry is itself a JSON document.
     price_list: Vec<String>,
     next_token: Option<String>,
 }
@@ -111,14 +111,14 @@ pub(super) async fn on_demand(caller: &mut Caller, subject: &Subject) -> Found {
     let filters = filters.map(|(field, value)| json!({"Type": "TERM_MATCH", "Field": field, "Value": value}));
     let mut body = json!({"ServiceCode": "AmazonEC2", "FormatVersion": "aws_v1", "Filters": filters});
     let headers = [("content-type", "application/x-amz-json-1.1"), ("x-amz-target", "AWSPriceListService.GetProducts")];
-    // Signed for where the list is served, not for the region that is asked about.
+    // Sign for the region that serves the price list, not the region being queried.
     let served = subject.url.authority().split('.').skip_while(|part| *part != "pricing").nth(1).unwrap_or("us-east-1");
     let mut price = None;
     for _ in 0..PAGES_MAX {
         let page: Products =
             post(caller, &subject.url, (served, "pricing"), &headers, body.to_string()).await?.json()?;
         for product in &page.price_list {
-            // The dearest: Capacity Blocks match the same filters and are listed at $0.
+            // Take the highest price: Capacity Blocks match the same filters and are listed at $0.
             price = price.max(hourly(product)?);
         }
         match page.next_token.filter(|token| !token.is_empty()) {

@@ -63,7 +63,7 @@ pub(super) async fn prices(caller: &mut Caller, subject: &Subject) -> Found {
         let Some(link) = page.next_page_link.filter(|link| !link.is_empty()) else {
             return listed(subject, on_demand.map(|(_, price)| price), spot.map(|(_, price)| price));
         };
-        // Its query alone: no answer chooses the host that is asked next, and a mirror pages as the original does.
+        // Use only the link's query, so a response cannot choose the next host, and paging works through a mirror.
         let next = url.join(&link).map_err(|_| malformed("the answer's NextPageLink is no URL"))?;
         url.set_query(next.query());
     }

@@ -31,7 +31,7 @@ pub(super) async fn electricity_maps(caller: &mut Caller, subject: &Subject, dir
         below(&subject.url, "v3/carbon-intensity/latest", &[("zone", &subject.theirs), ("emissionFactorType", factor)]);
     let request = caller.get(url).await.header("auth-token", secret::header(&caller.http().key()?)?);
     let latest: Latest = caller.send(request).await?.good()?.json()?;
-    // Asked for a zone that it does not know, it may answer with the caller's own.
+    // For an unknown zone, the API may respond with the caller's own zone.
     expect("zone", &latest.zone, &subject.theirs)?;
     expect("emissionFactorType", &latest.emission_factor_type, factor)?;
     let value = number(latest.carbon_intensity.ok_or_else(|| silent(subject))?.get(), "carbonIntensity")?;

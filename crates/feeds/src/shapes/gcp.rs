@@ -1,4 +1,4 @@
-//! Cloud Billing Catalog v1, `services.skus.list`. It prices cores and GiB, of which a machine is put together.
+//! Cloud Billing Catalog v1, `services.skus.list`. An instance's price is the sum of its per-core and per-GiB prices.
 
 use super::{Caller, Found, PAGES_MAX, endless, expect, listed, number};
 use crate::http::below;
@@ -7,7 +7,7 @@ use crate::settings::Subject;
 use crate::trouble::{Cause, Trouble, malformed};
 use serde::Deserialize;
 
-/// Those of Compute Engine.
+/// Path of the Compute Engine SKUs.
 const SKUS: &str = "v1/services/6F81-5844-456A/skus";
 
 // The JSON of protobuf may leave out what is zero or empty.
@@ -67,7 +67,7 @@ impl Sku {
         plain.strip_prefix(&subject.machine).filter(|_| self.service_regions.contains(&subject.theirs))
     }
 
-    /// Of the last tier: a first one may be free.
+    /// Price of the last tier, since the first may be free.
     fn price(&self, unit: &str) -> Result<i128, Trouble> {
         let none = || malformed("a SKU has no rate");
         let expression = &self.pricing_info.last().ok_or_else(none)?.pricing_expression;
@@ -85,7 +85,7 @@ pub(super) async fn prices(caller: &mut Caller, subjects: &[Subject]) -> Result<
             below(&subjects[0].url, SKUS, &[("currencyCode", "USD"), ("pageSize", "5000"), ("pageToken", &token)]);
         let request = caller.get(url).await.header("x-goog-api-key", secret::header(&caller.http().key()?)?);
         let answer = caller.send(request).await?.good()?;
-        // Megabytes, and the same threads serve edges.
+        // Parse off the async threads, which also serve edges: a page is megabytes.
         let page = tokio::task::spawn_blocking(move || answer.json::<Page>());
         let page = page.await.map_err(|_| malformed("the answer was not read to its end"))??;
         skus.extend(page.skus.into_iter().filter(|sku| subjects.iter().any(|subject| sku.part(subject).is_some())));
@@ -105,7 +105,7 @@ fn machine(skus: &[Sku], subject: &Subject, usage: &str) -> Result<Option<i128>,
             .try_fold(None, |most: Option<i128>, sku| sku.price(unit).map(|price| most.max(Some(price))))
     };
     let [cores, gib] = subject.size.map(i128::from);
-    // Some series say GB of the same memory.
+    // Some series label the same memory unit as GB.
     let ram = rate(" Ram running in ", "GiBy.h").or_else(|why| rate(" Ram running in ", "GBy.h").map_err(|_| why))?;
     match (rate(" Core running in ", "h")?, ram) {
         (None, None) => Ok(None),

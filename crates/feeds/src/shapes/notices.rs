@@ -1,5 +1,5 @@
-//! What a machine's metadata service says of its end. A deadline is held against the answer's own `Date`, so no skew
-//! hides a notice; one that cannot be read means now.
+//! Eviction notices from instance metadata services. A deadline is compared with the response's own `Date`, so clock
+//! skew cannot hide a notice. An unparsable deadline means now.
 
 use super::{Caller, Found};
 use crate::decimal::ONE;
@@ -20,7 +20,7 @@ fn left(deadline: Option<Wall>, answer: &Answer) -> Millis {
     deadline.map_or(Millis(0), |deadline| deadline - answer.date.unwrap_or(answer.came))
 }
 
-/// A token or a name. It is kept, so nonsense would outlast its cause.
+/// Validates a token or instance name. It is cached, so a bad value would persist.
 fn one_word(answer: &Answer) -> Result<String, Trouble> {
     let text = answer.text();
     let plain = (1..=1024).contains(&text.len()) && !text.contains(|c: char| c.is_control() || "<{".contains(c));
@@ -69,8 +69,8 @@ struct Event {
     not_before: Option<String>,
 }
 
-/// Scheduled Events (2020-07-01). They are of all machines of a set, so the machine is asked for its name. None is
-/// approved: that would hasten it.
+/// Scheduled Events (2020-07-01). Events cover all instances of a set, so the instance's name is fetched to filter
+/// them. Events are never approved, since that would bring them forward.
 pub(super) async fn azure(caller: &mut Caller, base: &Url) -> Found {
     let http = caller.http();
     let ask_name = async {
@@ -90,7 +90,7 @@ pub(super) async fn azure(caller: &mut Caller, base: &Url) -> Found {
     Ok(last.map(notice).unwrap_or_default())
 }
 
-/// Who answers at the address of a machine that was away may be another.
+/// Clears the cached name: after an outage, another instance may have the address.
 fn forget(caller: &Caller) {
     if let Ok(mut name) = caller.provider.session.try_lock() {
         *name = None;

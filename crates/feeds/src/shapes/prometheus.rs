@@ -13,7 +13,7 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use tidegate_domain::Wall;
 
-/// Thanos would otherwise answer with the part of the stores that it reaches. Others ignore it.
+/// Stops Thanos from returning partial results when some stores are unreachable. Other servers ignore it.
 pub(crate) const WHOLE: (&str, &str) = ("partial_response", "false");
 
 #[derive(Deserialize)]
@@ -61,7 +61,7 @@ pub(super) async fn instant(caller: &mut Caller, subject: &Subject, measure: Mea
             );
         }
     };
-    // No series is not zero: a scrape that fails takes no demand away.
+    // An empty result is not zero: a failed scrape must not remove demand.
     let [sample] = &samples[..] else {
         let what = format!("the query gives {} series, not one", samples.len());
         return Err(Cause::Missing.says(what, "check its labels, and put it into sum(…)"));

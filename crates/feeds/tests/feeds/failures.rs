@@ -10,7 +10,7 @@ const PRICES: [Kind; 4] = [Kind::AwsSpot, Kind::AwsOnDemand, Kind::AzurePrices, 
 const DATED: [Kind; 4] = [Kind::ElectricityMaps, Kind::WattTime, Kind::PrometheusDemand, Kind::PrometheusAvailability];
 const THREE_HOURS: Millis = Millis(3 * 3_600_000);
 
-/// It is named, nothing is handed on, and the feed comes back: from the start, and again once it is logged in.
+/// Checks that the failure is reported, no reading is delivered and the feed recovers, both at startup and after login.
 async fn refused(kind: Kind, failure: Failure, cause: Cause) {
     let timeout = if failure == Failure::Slow { "timeout: 1s" } else { "timeout: 30s" };
     let mut rig = Rig::new(kind, &[("timeout: 5s", timeout)]).await;

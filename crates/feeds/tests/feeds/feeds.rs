@@ -1,4 +1,4 @@
-//! Feeds whose providers are well.
+//! Feeds with healthy providers.
 
 use crate::rig::{BOUND, FRESH, REGION, Rig, each, facts, of_region, scaled, truth, until};
 use std::os::unix::fs::PermissionsExt;
@@ -99,7 +99,7 @@ async fn a_notice_is_of_its_own_machine_and_outlasts_its_deadline() {
             let mut rig = Rig::of(kind, &["web-2"], &[]).await;
             until("a poll", async || rig.status().last_success).await;
             assert!(rig.batches.is_empty(), "{kind:?}");
-            // A token of IMDSv2 that has ended is replaced.
+            // An expired IMDSv2 token is replaced.
             rig.fake.rotate_keys();
             rig.fake.evict("web-2", Millis(left));
             let notice = rig.next().await.remove(0);

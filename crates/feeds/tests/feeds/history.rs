@@ -1,4 +1,4 @@
-//! The ring, and the files that are written of a history.
+//! The on-disk ring, and the files exported from a history.
 
 use crate::rig::{BOUND, load, truth, until};
 use std::fs;
@@ -14,7 +14,7 @@ const HOUR: i64 = 3_600_000;
 const T0: i64 = 490_895 * HOUR;
 const FILE: &str = "readings/490895.v1";
 
-/// Ends with its test.
+/// A child process that is killed on drop.
 pub(crate) struct Process(pub(crate) Child);
 impl Drop for Process {
     fn drop(&mut self) {
@@ -23,7 +23,7 @@ impl Drop for Process {
     }
 }
 
-/// Of every sort in turn.
+/// Readings that cycle through every kind of fact.
 pub(crate) fn readings(from: i64, step: i64, count: i64) -> Vec<Reading> {
     let facts: Vec<_> = Kind::ALL.into_iter().flat_map(truth).collect();
     let reading =
@@ -44,7 +44,7 @@ pub(crate) fn costs(end: i64) -> Vec<CostRecord> {
     Term::ALL.map(record).into()
 }
 
-/// What every place of history answers alike.
+/// Checks the behaviour that all history backends share.
 pub(crate) async fn keeps_what_it_is_given(history: &History, t0: i64) {
     let all = readings(t0, 1001, 40);
     history.record_readings(&all);
@@ -130,7 +130,7 @@ async fn what_a_full_disk_refuses_waits_and_is_kept_once() {
     let (history, all) = (open(directory.path()), readings(T0 - 5, 1, 10));
     std::os::unix::fs::symlink("/dev/full", directory.path().join(FILE)).unwrap();
     history.record_readings(&all);
-    assert!(history.flush().await.unwrap_err().fix.contains("make room"));
+    assert!(history.flush().await.unwrap_err().fix.contains("free space"));
     assert_eq!(history.readings(Wall(0), Wall(T0 - 1)).await.unwrap(), all[..4]);
     fs::remove_file(directory.path().join(FILE)).unwrap();
     until("it is written", async || history.flush().await.ok()).await;
@@ -155,7 +155,7 @@ async fn the_oldest_hours_make_room_and_readings_push_out_no_costs() {
     assert_eq!(history.costs(Wall(0), Wall(T0)).await.unwrap(), costs(T0));
 }
 
-/// It is its own child: with the variable set it writes until it is killed.
+/// Runs itself as a child process: with the variable set, it writes until killed.
 #[tokio::test]
 async fn a_writer_is_read_while_it_writes_and_a_kill_loses_nothing_that_was_flushed() {
     if let Some(directory) = std::env::var_os("TIDEGATE_TEST_RING") {
@@ -198,6 +198,6 @@ async fn a_remote_write_is_tried_again_unless_it_is_refused() {
     assert_eq!(history.readings(Wall(T0), Wall(T0 + 9)).await.unwrap_err().cause, Cause::Server);
     assert_eq!((history.status().waiting, history.status().dropped), (3, 0));
     fake.mend(kind);
-    until("it is given up", async || (history.status().dropped == 3).then_some(())).await;
+    until("the write is dropped", async || (history.status().dropped == 3).then_some(())).await;
     assert!(history.flush().await.unwrap_err().fix.contains("writeUrl"));
 }

@@ -1,4 +1,4 @@
-//! The crate from outside: over sockets, on disks, and with a real Prometheus where one is installed.
+//! Integration tests over sockets, on disk, and against a real Prometheus if one is installed.
 
 mod failures;
 mod feeds;

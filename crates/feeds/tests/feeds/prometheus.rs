@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use tidegate_feeds::{Cause, Feeds, History, Kind};
 
-/// It, and its URL.
+/// Starts Prometheus and returns the process and its URL.
 fn prometheus(directory: &Path) -> Option<(Process, String)> {
     std::fs::write(directory.join("empty.yml"), "{}").unwrap();
     let mut command = Command::new("prometheus");
@@ -47,17 +47,17 @@ async fn a_real_prometheus_keeps_history_and_answers_feeds() {
     keeps_what_it_is_given(&history, start.0 - 60_000).await;
 
     let (feeds, mut batches) = Feeds::start(&settings.feeds).unwrap();
-    until("all are asked", async || (feeds.status()[0].failing.len() == 3 && batches.len() == 2).then_some(())).await;
+    until("all subjects are polled", async || (feeds.status()[0].failing.len() == 3 && batches.len() == 2).then_some(())).await;
     while let Ok(batch) = batches.try_recv() {
         assert_eq!(batch.readings[0].fact, truth(Kind::named(&batch.feed).unwrap())[0]);
     }
     let causes: Vec<_> = feeds.status()[0].failing.values().map(|trouble| trouble.cause).collect();
     assert_eq!(causes, [Cause::Refused, Cause::Missing, Cause::Implausible]);
 
-    // What is too old for it is given up, and holds up nothing.
+    // Samples that are too old for Prometheus are dropped and block nothing.
     history.record_readings(&readings(start.0 - 86_400_000, 1, 1));
     assert_eq!(history.flush().await.unwrap_err().cause, Cause::Refused);
     history.record_readings(&readings(start.0, 1, 1));
-    until("it goes on", async || history.flush().await.ok()).await;
+    until("writing resumes", async || history.flush().await.ok()).await;
     assert_eq!((history.status().written, history.status().dropped), (62, 1));
 }

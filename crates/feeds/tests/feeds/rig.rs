@@ -1,4 +1,4 @@
-//! One feed before a fake of its provider.
+//! Test fixture: one feed polling a fake provider.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -41,7 +41,7 @@ pub(crate) fn of_region(signal: Signal) -> Fact {
     Fact::Region(RegionName::new(REGION).unwrap(), signal)
 }
 
-/// What a rig of this kind is to tell.
+/// The facts that a fixture of this kind should report.
 pub(crate) fn truth(kind: Kind) -> Vec<Fact> {
     match kind {
         Kind::AwsSpot => vec![of_region(SPOT)],
@@ -57,7 +57,7 @@ pub(crate) fn truth(kind: Kind) -> Vec<Fact> {
     }
 }
 
-/// The truth with every figure at so many tenths.
+/// The expected facts, with every value scaled by `tenths` / 10.
 pub(crate) fn scaled(kind: Kind, tenths: u64) -> Vec<Fact> {
     let mut all = truth(kind);
     for fact in &mut all {
@@ -92,7 +92,8 @@ pub(crate) struct Rig {
 }
 
 impl Rig {
-    /// `edits` change its file. On a test's one thread nothing is polled before the caller next awaits.
+    /// `edits` are applied to the settings file. Tests are single-threaded, so nothing is polled until the caller next
+    /// awaits.
     pub(crate) async fn new(kind: Kind, edits: &[(&str, &str)]) -> Self {
         let subject = match kind {
             Kind::PrometheusDemand => "payroll/eu@de",
@@ -121,7 +122,7 @@ impl Rig {
         Self { fake, directory, batches, feeds }
     }
 
-    /// Whenever a test looks, no key is to be seen.
+    /// The feed's status. Also asserts that no key appears in debug output.
     pub(crate) fn status(&self) -> FeedStatus {
         assert!(!format!("{:?}", self.feeds).contains("fake-secret"));
         self.feeds.status().remove(0)
@@ -132,7 +133,7 @@ impl Rig {
         batch.unwrap_or_else(|_| panic!("nothing came: {:?}", self.status())).unwrap().readings
     }
 
-    /// Of a poll that began after this call.
+    /// Readings from a poll that began after this call.
     pub(crate) async fn anew(&mut self) -> Vec<Reading> {
         while self.batches.try_recv().is_ok() {}
         self.next().await;

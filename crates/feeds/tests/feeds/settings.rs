@@ -1,4 +1,4 @@
-//! The file, and what is said of its faults.
+//! The settings file and its error messages.
 
 use crate::rig::load;
 use tidegate_feeds::Settings;
@@ -37,7 +37,7 @@ async fn every_fault_is_told_with_file_line_field_and_fix() {
   history: { maxSize: much }";
     let faults = load(directory.path(), spec).unwrap_err().0;
     let wanted = [
-        ("6: spec.feeds[0].kind", "take one of aws-spot"),
+        ("6: spec.feeds[0].kind", "use one of aws-spot"),
         ("7: spec.feeds[1].keyFile", "add it"),
         ("8: spec.feeds[1].every", "from 200ms"),
         ("9: spec.feeds[1].freshFor", "more than 900s"),
@@ -46,7 +46,7 @@ async fn every_fault_is_told_with_file_line_field_and_fix() {
         ("13: spec.feeds[2].kind", "keep one method"),
         ("15: spec.feeds[2].url", "use https"),
         ("17: spec.feeds[2].subjects[0].grid", "add it"),
-        ("17: spec.feeds[2].subjects[0].region", "line 12 tells the carbon"),
+        ("17: spec.feeds[2].subjects[0].region", "line 12 already provides the carbon"),
         ("18: spec.feeds[3].subjects[1].url", "give each its own"),
         ("19: spec.history.maxSize", "512MiB"),
     ];

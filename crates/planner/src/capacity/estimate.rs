@@ -1,15 +1,15 @@
-//! Estimates for a loss that has not happened: the pods that would have to start, and when the last would serve.
+//! Estimates for a hypothetical outage: which pods would have to start, and when the last one would serve traffic.
 
 use tidegate_domain::{
     ClusterObservation, CycleOutput, Fleet, Millis, Plan, PodPool, PodStart, PodView, PoolIx, PoolObservation, Scaler,
     View,
 };
 
-/// Time for a quorum to hear the probers, and for proxies to take new weights.
+/// Time for probe reports to form a quorum, and for proxies to apply new weights.
 const PROPAGATION: Millis = Millis(2_000);
 
-/// A view in which every cluster is reachable. Pools have the replicas that `plan` wants, ready; those that Tidegate does
-/// not scale are assumed to have enough.
+/// Observations in which every cluster is reachable and every pool has the replicas of `plan` ready. Pools that
+/// Tidegate does not scale are assumed to have enough.
 pub(crate) fn assumed_view(fleet: &Fleet, plan: Option<&Plan>) -> View {
     let observe = |(pool, of): (PoolIx, &PodPool)| {
         let unlimited = fleet.cluster_of(pool).pods_max;

@@ -40,7 +40,7 @@ pub(crate) fn size(q: Question, output: &mut CycleOutput, plan_weights: fn(Quest
     output.state.plan = Some(plan);
 }
 
-/// Where a move is short of pods, says so instead of blaming the capacity of the other regions.
+/// If a move is waiting for pods, reports that instead of a capacity limit in other regions.
 fn explain_waits(g: &Ground, plan: &Plan, goal: &Plan, report: &mut Report) {
     let loads = g.pod_loads(goal);
     for ((now, later), explained) in plan.splits.iter().zip(&goal.splits).zip(&mut report.splits) {

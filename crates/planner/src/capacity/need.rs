@@ -1,4 +1,4 @@
-//! The pods that each pool needs: for the present weights, for the goal, and as standby.
+//! Computes the pods that each pool needs: for the current weights, for the goal, and as standby.
 
 use super::supply::pods_for;
 use super::{standby, workers};
@@ -8,11 +8,11 @@ use tidegate_domain::{PlacementIx, Plan, PoolIx, RegionIx, WorkloadRole};
 
 #[derive(Debug)]
 pub(super) struct Needs {
-    /// By pool.
+    /// Indexed by pool.
     pub(super) pools: Vec<Need>,
-    /// By placement.
+    /// Indexed by placement.
     pub(super) workloads: Vec<Situation>,
-    /// By cell: the loss of a provider or region would displace more than fits there and in the other regions.
+    /// Indexed by cell: losing a provider or region would displace more load than fits here and in the other regions.
     pub(super) standby_short: Vec<bool>,
 }
 
@@ -57,7 +57,7 @@ impl Needs {
         let pools: Vec<PoolIx> = fleet.pools_of(placement).filter(|p| fleet.cluster_of(*p).region == region).collect();
         let supplies: Vec<&Supply> = pools.iter().map(|p| &g.pods.supply[p.at()]).collect();
         let [mut serving, planned, with_standby] = totals.map(|total| spread(total, &supplies));
-        // Load that is there already asks for its pods even where a scale-up has stalled.
+        // Existing load requests its pods even if a scale-up has stalled.
         let mut missing = totals[0] - serving.iter().sum::<u32>();
         for (count, supply) in serving.iter_mut().zip(&supplies).filter(|(_, s)| s.fixed.is_none()) {
             let more = missing.min(supply.max().saturating_sub(*count));

@@ -1,4 +1,4 @@
-//! Moves the wanted replicas towards the need: up at once and by priority, down late and in steps (I17).
+//! Moves the desired replicas towards the need: up immediately and by priority, down after a delay and in steps (I17).
 
 use super::need::Needs;
 use super::supply::current;
@@ -14,10 +14,10 @@ use tidegate_domain::{
 const STEP_MIN: u32 = 4;
 /// Unfinished requests delay the emptying of a pool by at most this long.
 const STREAM_GRACE: Millis = Millis(300_000);
-/// The same where residency forbids the pool.
+/// The same limit for a pool that residency forbids.
 const FORBIDDEN_GRACE: Millis = Millis(30_000);
 
-/// The sizing of one cycle. All tables are by pool.
+/// Computes the replicas for one cycle. Tables are indexed by pool unless noted.
 #[derive(Debug)]
 pub(super) struct Sizer<'a> {
     g: &'a Ground<'a>,
@@ -25,7 +25,7 @@ pub(super) struct Sizer<'a> {
     pub(super) wanted: Vec<Option<u32>>,
     pub(super) memory: Vec<PoolState>,
     status: Vec<PoolStatus>,
-    /// It has given replicas to a more important workload in this cycle.
+    /// The pool gave up replicas to a higher-priority workload in this cycle.
     reclaimed: Vec<bool>,
     /// By cluster: replicas added in this cycle.
     granted: Vec<u32>,
@@ -164,7 +164,7 @@ impl<'a> Sizer<'a> {
         }
     }
 
-    /// Removes one step of the pool's surplus if nothing speaks against it.
+    /// Removes one step of the pool's surplus unless something blocks it.
     fn lower(&mut self, pool: PoolIx) -> PoolStatus {
         let (fleet, now, supply) = (self.g.q.fleet, self.g.q.now, self.supply(pool));
         let (placement, need) = (fleet.placement_of(pool), self.needs.pools[pool.at()]);
@@ -173,7 +173,7 @@ impl<'a> Sizer<'a> {
         let wanted = self.wanted[pool.at()].unwrap_or(0);
         let since = self.memory[pool.at()].surplus_since.take().unwrap_or(now);
         if supply.stalled && wanted > supply.observed.ready {
-            // Only pods that never became ready go. They stay while nothing else can take the load.
+            // Remove only pods that never became ready, and keep even those while nothing else can take the load.
             if !(need.short || (situation.unserved && situation.out_of_capacity)) {
                 self.wanted[pool.at()] = Some(floor.max(self.memory[pool.at()].established).min(wanted));
             }
@@ -229,7 +229,7 @@ impl<'a> Sizer<'a> {
         ready.fold(needed, u32::saturating_sub)
     }
 
-    /// The reason why a surplus is not one yet. The wait for the first step starts again afterwards.
+    /// The reason the surplus must be kept, if any. The wait for the first step restarts afterwards.
     fn surplus_is_held(&self, pool: PoolIx, moving: bool) -> Option<PoolStatus> {
         let placement = self.g.q.fleet.placement_of(pool);
         if steps_paused(self.g).is_some() || !self.g.safety_on {

@@ -10,7 +10,8 @@ const OUTAGE: Pass = Pass { kind: MoveKind::Safety, capped: false, to: Receivers
 /// A loss that leaves at most this many basis points unplaced counts as covered: the rest is rounding.
 const ROUNDING: u16 = 100;
 
-/// By cell: the load for which standby pods are kept, on top of `goal`, and whether a loss needs more than fits there.
+/// Returns, per cell, the load on top of `goal` for which standby pods are kept, and whether an outage would need more
+/// than fits there.
 pub(super) fn loads(g: &Ground, goal: &Plan) -> (Vec<Load>, Vec<bool>) {
     let fleet = g.q.fleet;
     let mut most = vec![0; fleet.kubernetes.placements.len() * g.regions];

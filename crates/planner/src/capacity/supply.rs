@@ -12,14 +12,14 @@ pub(super) const LOAD_PER_MILLI_RPS: Load = 100_000_000;
 /// An agent reports the result of a write within this time.
 const WRITE_REPORTED: Millis = Millis(2_000);
 
-/// The pods that `load` needs in a region, beside its listed endpoints.
+/// The pods that `load` needs in a region, in addition to its listed endpoints.
 pub(super) fn pods_for(g: &Ground, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
     let per_pod = g.q.fleet.kubernetes.placements[placement.at()].per_pod().map_or(1, |load| load.0.max(1));
     let pods = u32::try_from(load.div_ceil(Load::from(per_pod) * LOAD_PER_MILLI_RPS)).unwrap_or(u32::MAX);
     pods.saturating_sub(g.pods.listed[g.pod_cell(placement, region)])
 }
 
-/// The replicas that a pool starts this cycle with. One that is scaled for the first time keeps what it has.
+/// The replicas that a pool starts this cycle with. A pool that is scaled for the first time keeps its current count.
 pub(super) fn current(scaled_by: Scaler, supply: &Supply) -> Option<u32> {
     let found = supply.observed.replicas.min(supply.observed.autoscaler_min.unwrap_or(u32::MAX));
     match supply.fixed {
@@ -57,12 +57,12 @@ impl Ground<'_> {
         self.backends.placement(backend).is_some_and(|p| self.pods.carrying[self.pod_cell(p, region)])
     }
 
-    /// Whether it sends them anywhere.
+    /// Whether the current plan sends the backend's requests to any region.
     pub(crate) fn carries_anywhere(&self, backend: usize) -> bool {
         (0..self.regions).any(|region| self.carries_pods(backend, region.into()))
     }
 
-    /// By cell: the load that `plan` sends there at today's demand. At least 1 wherever it sends requests.
+    /// By cell: the load that `plan` sends there at current demand. At least 1 wherever it sends requests.
     pub(super) fn pod_loads(&self, plan: &Plan) -> Vec<Load> {
         let fleet = self.q.fleet;
         let mut loads = vec![0; fleet.kubernetes.placements.len() * self.regions];
@@ -94,7 +94,7 @@ impl Ground<'_> {
         spare.collect()
     }
 
-    /// Fills the pod tables. Runs before the places are laid, which read them.
+    /// Fills the pod tables. Must run before the location table is built, which reads them.
     pub(crate) fn lay_pods(&mut self) {
         let fleet = self.q.fleet;
         if fleet.kubernetes.placements.is_empty() {
@@ -124,7 +124,7 @@ impl Ground<'_> {
         let (pool, region) = (fleet.kubernetes.pools[index.at()], fleet.cluster_of(index).region);
         let observed = observations.get(index.at()).cloned().unwrap_or_default();
         let health = pool.endpoint.map(|e| self.health_of(e));
-        // Probes say nothing about a worker, so its own agent's report outweighs a verdict on its region.
+        // Workers are not probed, so the agent's report takes precedence over a verdict on the region.
         let down = health.map_or(self.region_is_down(region) && !observed.fresh, |health| health == Health::Down);
         let has_claims = |p: PoolIx| observations.get(p.at()).is_some_and(|o| o.has_volume_claims);
         let wanted = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index));
@@ -165,7 +165,7 @@ impl Ground<'_> {
 
     /// Whether the agent cannot scale the pool up.
     fn is_blocked(&self, pool: PoolIx, observed: &PoolObservation, wanted: Option<u32>) -> bool {
-        // A refused step down says nothing about the next step up, whose result takes a moment to be reported.
+        // A refused scale-down does not predict the next scale-up, whose result takes a moment to be reported.
         let lowering = wanted.is_some_and(|wanted| wanted < observed.autoscaler_min.unwrap_or(observed.replicas));
         let changed = self.q.state.pools.get(pool.at()).and_then(|memory| memory.changed);
         let answered = changed.is_none_or(|at| self.q.now >= at + WRITE_REPORTED);
@@ -174,7 +174,7 @@ impl Ground<'_> {
             || (observed.has(ProblemKind::WriteRefused) && answered && !lowering)
     }
 
-    /// Gives each pool what is left of its cluster after the promises to all other pools.
+    /// Gives each pool the cluster capacity that is not assigned to other pools.
     fn share_clusters(&mut self) {
         let kubernetes = &self.q.fleet.kubernetes;
         let pending = |supply: &Supply| supply.claimed.saturating_sub(supply.observed.running);
@@ -199,7 +199,8 @@ impl Ground<'_> {
         }
     }
 
-    /// Verdicts come in any order: a less important workload may have claimed a cluster a moment earlier.
+    /// Finds the replicas that unserved workloads may reclaim. Verdicts arrive in any order, so a lower-priority
+    /// workload may have claimed the cluster a moment earlier.
     fn find_reclaimable(&mut self, loads: &[Load]) {
         let fleet = self.q.fleet;
         for placement in (0..fleet.kubernetes.placements.len()).map(PlacementIx::from) {

@@ -15,11 +15,11 @@ struct Site {
     pool: PoolIx,
     /// None while the price is stale.
     price: Option<PicoDollars>,
-    /// The replicas that it has, or has been asked for.
+    /// Its current or requested replicas.
     has: u32,
-    /// Of these, the replicas that need not leave.
+    /// The part of `has` that may stay.
     keeps: u32,
-    /// The most that it may be given; none if its count cannot be changed.
+    /// The maximum it may be given, or `None` if its count cannot be changed.
     takes: Option<u32>,
 }
 
@@ -120,7 +120,7 @@ fn fill(sites: &[Site], replicas: u32, start: impl Fn(&Site) -> u32) -> Vec<u32>
     counts
 }
 
-/// Whether an economic move may begin (I10, I16). One that must stop first goes on: it has a surplus already.
+/// Whether an economic move may begin (I10, I16). A stop-first move that already has a surplus continues.
 fn may_move_for_cost(g: &Ground, sites: &[Site]) -> bool {
     let memory = |site: &Site| g.q.state.pools.get(site.pool.at()).copied().unwrap_or_default();
     let dwelt = |site: &Site| {

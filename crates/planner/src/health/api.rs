@@ -1,13 +1,14 @@
-//! Providers whose own API is in trouble while their traffic may flow.
+//! Detects providers whose control-plane API is impaired, even if their traffic is fine.
 //!
-//! Owns that finding and its memory: at once when it begins, slowly over. Refuses a verdict on any place: what follows is
-//! that nothing is changed at that provider but for safety (decision 0058).
+//! An impairment starts immediately and ends slowly. It is not a verdict on any region; its only effect is that nothing
+//! but safety moves may change anything at that provider.
 
 use super::electorate::{Finding, Member, PROBE_FROM, PROBE_FROM_ALL, Quorum, Tally, ranked};
 use tidegate_domain::{ApiCause, ApiTrouble, Fleet, Mono, ProviderIx, RegionIx, State, TargetState, VantageIx, View};
 
-/// The vantages that ask the API of `provider`, by index: those outside it; in a fleet above [`PROBE_FROM_ALL`], so many as
-/// probe a region, the best of three providers first.
+/// The vantages that probe the API of `provider`, sorted by index: all those outside it. In a fleet larger than
+/// [`PROBE_FROM_ALL`], only as many as probe a region, starting with the top-ranked vantage of three different
+/// providers.
 #[must_use]
 pub fn asks_api(fleet: &Fleet, provider: ProviderIx) -> Vec<VantageIx> {
     let name = format!("api {}", fleet.providers[provider.at()].name);
@@ -29,7 +30,7 @@ pub fn asks_api(fleet: &Fleet, provider: ProviderIx) -> Vec<VantageIx> {
     vantages
 }
 
-/// What `vantage` probes: by region, and by position in [`Fleet::apis`].
+/// The targets assigned to `vantage`: flags by region, and by position in [`Fleet::apis`].
 #[must_use]
 pub fn duties(fleet: &Fleet, vantage: VantageIx) -> (Vec<bool>, Vec<bool>) {
     let region = |r| super::assigned(fleet, RegionIx::from(r)).contains(&vantage);
@@ -37,10 +38,10 @@ pub fn duties(fleet: &Fleet, vantage: VantageIx) -> (Vec<bool>, Vec<bool>) {
     ((0..fleet.regions.len()).map(region).collect(), fleet.apis.iter().map(api).collect())
 }
 
-/// What is found now and when time alone would change it.
+/// Returns the current impairments, and the next time at which they could change without new input.
 ///
-/// INVARIANT: without a person's word an API is in trouble only by the electorate's rule over the probers outside its
-/// provider (`tests/api.rs`, `an_api_is_in_trouble_only_by_a_quorum_outside`).
+/// INVARIANT: without an operator override, an API is impaired only if a quorum of the probers outside its provider
+/// says so (`tests/api.rs`, `api_is_impaired_only_by_an_outside_quorum`).
 pub(super) fn judge(
     fleet: &Fleet,
     view: &View,
@@ -90,13 +91,13 @@ fn probed(
     let before = stood.map(|t| &t.cause);
     match (tally.finding(&Quorum::RULE), before) {
         (Finding::Down { .. }, _) => Some(of(None)),
-        // What a person said is over with the word: the probes alone go on.
+        // When an override expires, only the probes count.
         (_, None | Some(ApiCause::Told { .. })) => None,
         (Finding::Well | Finding::Slow, Some(ApiCause::Probed { well_since, .. })) => {
             let since = well_since.unwrap_or(now);
             (since + fleet.rules.up_after > now).then(|| of(Some(since)))
         }
-        // Too few can tell: it holds.
+        // There is no quorum, so the impairment continues.
         (Finding::Open | Finding::Thin, Some(ApiCause::Probed { .. })) => Some(of(None)),
     }
 }

@@ -1,26 +1,28 @@
-//! Whether most of a large fleet is heard. There a region is probed by few, and on the smaller side of a split these may be
-//! most of its electorate: they speak for the fleet only while most of it is heard, and has spoken since they began to accuse.
+//! Checks that most of a large fleet is reporting. In a large fleet only a few vantages probe each region, and most of
+//! them may be on the smaller side of a network partition. Their votes therefore count only while at least half of the
+//! fleet is reporting, and has reported since the failure votes began.
 //!
-//! Owns that condition. Refuses votes: who is heard need not probe what is accused.
+//! This is about liveness only: a reporting vantage need not probe the subject.
 
 use super::electorate::{Count, Finding, Member, PROBE_FROM_ALL};
 use std::cmp::Reverse;
 use tidegate_domain::{Fleet, Millis, Mono, ProviderIx, RegionIx, State, Unheard};
 
-/// A vantage says something each second. Where half have missed two of these, what was found meanwhile was not found by the
-/// fleet.
+/// A vantage reports every second. If half of them have missed two reports, findings from that period do not represent
+/// the fleet.
 const QUIET: Millis = Millis(2_000);
 
-/// How lately half of all configured vantages outside each place have spoken, fit to vote.
+/// How recently half of the configured vantages outside each location sent an eligible report.
 #[derive(Debug, Default)]
 pub(super) struct Crowd {
-    /// None: everybody probes everything, or nobody accuses anything; the electorate's rule is enough.
+    /// `None` if every vantage probes everything, or all targets are healthy. The quorum rule is then sufficient.
     spoke: Option<Spoke>,
-    /// Where too few were heard lately, by provider.
+    /// Providers for which too few outside vantages reported recently.
     pub(super) unheard: Vec<Unheard>,
 }
 
-/// By place: half of those outside it have spoken at this moment or later; none: fewer are heard.
+/// By location: the latest time by which half of the outside vantages have reported. `None` if fewer than half are
+/// reporting.
 #[derive(Debug)]
 struct Spoke {
     regions: Vec<Option<Mono>>,
@@ -38,7 +40,7 @@ impl Crowd {
             let quiet = |s: &Spoke| s.providers[provider.at()].is_none_or(|at| at + QUIET < now);
             let until = match was.map(|u| u.until) {
                 _ if spoke.as_ref().is_some_and(quiet) => None,
-                // Those who were cut off see for so long yet what they saw then.
+                // Vantages that were cut off keep reporting their old observations for this long.
                 Some(None) => Some(now + fleet.rules.up_after),
                 Some(Some(until)) if until > now => Some(until),
                 _ => return None,
@@ -49,18 +51,19 @@ impl Crowd {
         Self { spoke, unheard }
     }
 
-    /// Whether anything must wait for the word of a large fleet.
+    /// Whether any verdict must wait for reports from the wider fleet.
     pub(super) fn is_asked(&self) -> bool {
         self.spoke.is_some()
     }
 
-    /// Whether too few outside the provider are heard, or were just: what is said of it may be from while they were not.
+    /// Whether too few vantages outside the provider are, or recently were, reporting. Votes on it may date from that
+    /// period.
     pub(super) fn is_unheard(&self, provider: ProviderIx) -> bool {
         self.unheard.iter().any(|u| u.provider == provider)
     }
 
-    /// INVARIANT: in a large fleet nothing is newly Down or Degraded by a quorum while fewer than half of all vantages outside
-    /// it are heard (`tests/crowd.rs`, `the_smaller_side_of_a_split_accuses_nobody`).
+    /// INVARIANT: in a large fleet, a quorum makes nothing newly Down or Degraded while fewer than half of all outside
+    /// vantages are reporting (`tests/visibility.rs`, `the_smaller_side_of_a_split_accuses_nobody`).
     pub(super) fn gate(&self, fleet: &Fleet, counts: &mut [Count]) {
         let Some(spoke) = &self.spoke else { return };
         for (e, count) in fleet.endpoints.iter().zip(counts).filter(|(_, c)| !c.all_well) {
@@ -73,12 +76,12 @@ impl Crowd {
         }
     }
 
-    /// From when on a word on the region can speak against a suspicion that began at `since`. On the smaller side of a split
-    /// probers find what they lost failing one after the other; who has probed since then has noticed. With up to nine
-    /// vantages no smaller side has votes enough.
+    /// The time from which a report on the region can confirm a suspicion that began at `since`. On the smaller side of
+    /// a partition, probers notice the lost targets one after another, and all have noticed after one probe period.
+    /// With up to nine vantages, the smaller side never has enough votes.
     ///
-    /// INVARIANT: in a large fleet no path begins by the words of those who may just not have noticed
-    /// (`tests/crowd.rs`, `the_smaller_side_of_a_split_finds_no_path`).
+    /// INVARIANT: in a large fleet, no path failure starts on reports from probers that may not have noticed yet
+    /// (`tests/visibility.rs`, `the_smaller_side_of_a_split_finds_no_path`).
     pub(super) fn noticed_by(fleet: &Fleet, region: RegionIx, since: Mono) -> Mono {
         if fleet.vantages.len() <= PROBE_FROM_ALL {
             return since;
@@ -88,8 +91,8 @@ impl Crowd {
         since + Millis(checks.map(|c| c.interval.0 + c.timeout.0).max().unwrap_or(0))
     }
 
-    /// Whether half of those outside the region, and of those outside its provider, have spoken at `since` or later, and not
-    /// just after too few were heard.
+    /// Whether half of the vantages outside the region, and half of those outside its provider, have reported at or
+    /// after `since`. Both are false shortly after a period of low visibility.
     pub(super) fn spoke_on(&self, fleet: &Fleet, region: RegionIx, since: Mono) -> (bool, bool) {
         let Some(spoke) = &self.spoke else { return (true, true) };
         let provider = fleet.provider_of(region);
@@ -115,7 +118,8 @@ impl Spoke {
     }
 }
 
-/// What a quorum of few finds while most of the fleet is silent: no accusation. Who answers slowly answers.
+/// Downgrades a quorum's finding while most of the fleet is silent, so that it marks nothing as unhealthy. A slow
+/// response still proves liveness.
 fn unheard(finding: Finding) -> Finding {
     match finding {
         Finding::Down { .. } => Finding::Open,

@@ -1,6 +1,6 @@
-//! Probers that are cut off themselves though they do not know it: what they say of others is worth nothing.
+//! Detects probers that are cut off without knowing it, so that their votes can be ignored.
 //!
-//! Owns that rule. Refuses verdicts on places: a prober is struck from the roll, nothing else follows.
+//! The only effect is that such a prober becomes ineligible; no verdict on a location follows.
 
 use super::electorate::Member;
 use std::collections::BTreeSet;
@@ -8,17 +8,19 @@ use tidegate_domain::{
     CutOff, CutOffCause, EndpointIx, Fleet, Mono, ProviderIx, TargetState, VantageReport, View, VoteKind,
 };
 
-/// So many per cent of its targets must a prober call failing that the others see well.
+/// Percentage of a prober's targets that it must report as failing while other probers see them healthy.
 const CONTRADICTED_PERCENT: u64 = 80;
-/// The targets must be of so many providers: a cut towards one alone says nothing of the prober.
+/// Those targets must span this many providers. Losing the path to a single provider says nothing about the prober.
 const PROVIDERS_MIN: usize = 2;
 
-/// Strikes the cut off from the roll; all of them are judged by the same roll, so that no order matters. Gives those whose
-/// report is fresh but who do not reach the references as well, and when time alone would end one. At once when it begins,
-/// over when nothing has spoken for it for as long as the slow way up takes: a network that loses a fifth would flap.
+/// Marks cut-off probers as ineligible. All are evaluated against the same voter list, so the order does not matter.
+/// The result also includes probers whose report is fresh but who cannot reach the references, and the next time at
+/// which an entry could expire. An entry starts immediately and ends only after `Rules::up_after` without evidence;
+/// otherwise a network with 20% loss would flap.
 ///
-/// INVARIANT: a prober is struck only for targets of which two thirds of the others, from two providers, say that they
-/// answer: none of these could be called Down with its vote (`tests/cut_off.rs`, `a_prober_is_struck_only_by_a_quorum`).
+/// INVARIANT: a prober is excluded only for targets that two thirds of the others, from two providers, see responding.
+/// None of those targets could be declared Down with its vote (`tests/cut_off.rs`,
+/// `prober_is_excluded_only_by_a_quorum`).
 pub(super) fn strike(
     fleet: &Fleet,
     view: &View,
@@ -34,7 +36,7 @@ pub(super) fn strike(
         let cause = match m.targets {
             None if m.unfit == VoteKind::CutOff => report.map(references),
             None => None,
-            // nearly everybody, nearly always; a fold, unlike `any`, looks at many in one instruction
+            // The common case. Unlike `any`, a fold can be vectorised.
             Some(targets) if !targets.iter().fold(false, |any, t| any | (*t == TargetState::Failing)) => None,
             Some(targets) => contradicted(fleet, roll, m, targets, sizes[m.region.at()]),
         };
@@ -45,7 +47,7 @@ pub(super) fn strike(
         let fit = roll.get(old.vantage.at()).is_some_and(|m| m.targets.is_some());
         let well_since = old.well_since.unwrap_or(now);
         let over = well_since + fleet.rules.up_after;
-        // who only was the first to see it was never cut off
+        // A prober that was merely the first to see an outage was never cut off.
         if fit && now < over && !was_first(fleet, roll, old) && !found.iter().any(|c| c.vantage == old.vantage) {
             found.push(CutOff { well_since: Some(well_since), ..*old });
             wake = wake.into_iter().chain([over]).min();
@@ -59,10 +61,10 @@ pub(super) fn strike(
     (found, wake)
 }
 
-/// Whether a prober that was contradicted still calls failing what it did, and the others see well less than half of that any
-/// more: when much is lost at once, somebody sees it before the rest.
+/// Whether a contradicted prober still reports the same failures, and the others now see fewer than half of those
+/// targets healthy. In a large outage, one prober always notices before the rest.
 ///
-/// INVARIANT: nobody is kept from voting for having been the first (`tests/cut_off.rs`, `who_was_first_votes_with_the_rest`).
+/// INVARIANT: no prober loses its vote for noticing first (`tests/cut_off.rs`, `who_was_first_votes_with_the_rest`).
 fn was_first(fleet: &Fleet, roll: &[Member<'_>], old: &CutOff) -> bool {
     let (CutOffCause::Contradicted { failing, .. }, Some(m)) = (old.cause, roll.get(old.vantage.at())) else {
         return false;
@@ -81,8 +83,9 @@ fn references(report: &VantageReport) -> CutOffCause {
     CutOffCause::References { reached: report.own.references_reached }
 }
 
-/// Whether the others, where they stand outside the target's region, see well nearly all that `m` calls failing. Targets in
-/// its own region are no part of it: there its vote counts for nothing, and a cut at the region's border does not show.
+/// Checks whether other probers outside each target's region see nearly all of `m`'s failing targets as healthy.
+/// Targets in its own region are ignored: it has no vote on them, and they would not reveal a cut at the region's
+/// border.
 fn contradicted(
     fleet: &Fleet,
     roll: &[Member<'_>],
@@ -90,7 +93,7 @@ fn contradicted(
     targets: &[TargetState],
     in_own: usize,
 ) -> Option<CutOffCause> {
-    // of providers' APIs, which follow the endpoints, a vantage may see more or less than of places
+    // Ignore provider APIs, which follow the endpoints: their reachability can differ from that of the regions.
     let targets = &targets[..targets.len().min(fleet.endpoints.len())];
     let own = |(i, _): &(usize, &TargetState)| fleet.endpoints.get(*i).is_none_or(|e| e.region == m.region);
     let failing = targets.iter().filter(|t| **t == TargetState::Failing).count();
@@ -119,14 +122,15 @@ fn contradicted(
     })
 }
 
-/// By region: its endpoints.
+/// The number of endpoints in each region.
 fn sizes(fleet: &Fleet) -> Vec<usize> {
     let mut sizes = vec![0; fleet.regions.len()];
     fleet.endpoints.iter().for_each(|e| sizes[e.region.at()] += 1);
     sizes
 }
 
-/// How many others see `target` answer, where these are two thirds of the others who have an opinion, of two providers.
+/// The number of other probers that see `target` respond, if they are two thirds of those that probed it and span two
+/// providers.
 fn seen_well(fleet: &Fleet, roll: &[Member<'_>], m: &Member<'_>, target: EndpointIx) -> Option<u16> {
     let region = fleet.endpoints[target.at()].region;
     let (mut seen, mut well) = (0_u16, 0_u16);

@@ -1,28 +1,29 @@
-//! Doubt before mass action: when too much of a service goes at once, the senses are doubted first.
+//! The mass-failure hold: when too much of a service fails at once, the observations are suspected first.
 //!
-//! Owns the measure (more than half of a service's serving capacity within the doubt window), the wait of one probe
-//! period for the others, the wait for the word of a large fleet, and the memory of all. Refuses the votes: what is beyond
-//! doubt is the electorate's word, and that of the edges whose requests still get there. What the edges alone call Down is
-//! not held: it is left by steps, as what errs is.
+//! A mass failure is the loss of more than half of a service's serving capacity within the mass-failure window. Its
+//! Down verdicts wait one probe period for the other probers, and need near-unanimous votes and no contradiction from
+//! edges whose requests still succeed. In a large fleet, every new Down also waits for reports from half of the
+//! vantages. Endpoints that only the edges report as Down are not held; they are treated as Degraded and drained in
+//! steps.
 
 use super::traffic::EdgeWord;
 use super::{Places, Session};
 use std::collections::BTreeMap;
 use tidegate_domain::{Endpoint, EndpointHealth, EndpointIx, Health, Jurisdiction, Mono, Scope, ServiceIx};
 
-/// Where a mass action is at stake, or a large fleet must speak first.
+/// The scope of a possible mass failure, or of verdicts that await reports from a large fleet.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Doubt {
     pub(super) any: bool,
-    /// By service: it would lose more than half.
+    /// By service: it would lose more than half of its capacity.
     mass: Vec<bool>,
-    /// By region: bears endpoints of such a service.
+    /// By region: it has endpoints of such a service.
     pub(super) regions: Vec<bool>,
-    /// By provider, as `regions`.
+    /// By provider, like `regions`.
     pub(super) providers: Vec<bool>,
 }
 
-/// Measures what the Downs asked for would take from each service.
+/// Measures how much capacity the proposed Down verdicts would remove from each service.
 pub(super) fn weigh(session: &Session<'_>, asked: &Places) -> Doubt {
     let fleet = session.fleet;
     let mut newly = session.stirred().filter(|i| !session.was_down(*i) && session.asked_down(*i, asked)).peekable();
@@ -31,8 +32,8 @@ pub(super) fn weigh(session: &Session<'_>, asked: &Places) -> Doubt {
     }
     let mut losing = vec![false; fleet.services.len()];
     newly.for_each(|i| losing[fleet.endpoints[i].service.at()] = true);
-    // Of all places, and of the undrained alone: a drained place still serves until its drain is through, and is none of
-    // what is left to serve from afterwards. More than half by either measure is a mass.
+    // Measure against all regions, and against the undrained ones only. A drained region serves until its drain
+    // completes, but is not available afterwards. More than half by either measure is a mass failure.
     let mut all = vec![[0_u128; 2]; fleet.services.len()];
     let mut lost = all.clone();
     for (i, part) in serving_capacity(session, &losing) {
@@ -56,9 +57,9 @@ pub(super) fn weigh(session: &Session<'_>, asked: &Places) -> Doubt {
     Doubt { any, mass, regions, providers }
 }
 
-/// The endpoints of `services`, each with its part of its region's capacity, drained or not, and if it is not drained. Zero where
-/// no class of its service may be served, by the configuration or by policy. Where a service's regions declare no capacity, its
-/// endpoints count alike.
+/// The endpoints of `services`, each with its share of its region's capacity: once regardless of drains, and once as
+/// zero if it is drained. The share is zero where configuration or policy allows no class of the service. If the
+/// regions declare no capacity, all endpoints count equally.
 fn serving_capacity(session: &Session<'_>, services: &[bool]) -> Vec<(usize, [u64; 2])> {
     let (fleet, view) = (session.fleet, session.view);
     let width = fleet.regions.len();
@@ -97,18 +98,19 @@ fn serving_capacity(session: &Session<'_>, services: &[bool]) -> Vec<(usize, [u6
     own.into_iter().map(one).collect()
 }
 
-/// Since when endpoint `i` is remembered: as a Down of the window, or as one that waits.
+/// The recorded time of endpoint `i`'s Down, whether it is within the window or still pending.
 fn remembered(session: &Session<'_>, i: usize) -> Option<Mono> {
     let list = &session.before.recent_downs;
     list.binary_search_by_key(&i, |d| d.0.at()).ok().map(|at| list[at].1)
 }
-/// Since when a Down of endpoint `i` is asked for: since now where it was not.
+/// When a Down of endpoint `i` was first proposed, or now if it is new.
 pub(super) fn asked_since(session: &Session<'_>, i: usize) -> Mono {
     remembered(session, i).unwrap_or(session.now)
 }
-/// INVARIANT: in a large fleet no quorum's Down stands before half of all vantages outside have spoken since it was first
-/// asked for: until the silent are stale, their last word from before a split would pass for the fleet's
-/// (`tests/crowd.rs`, `a_large_fleet_speaks_before_a_down_stands`). The edges' own requests need no such word.
+/// INVARIANT: in a large fleet, a quorum's Down takes effect only after half of all outside vantages have reported
+/// since it was first proposed. Otherwise, until they go stale, reports from before a partition would count as the
+/// fleet's current view (`tests/visibility.rs`, `a_large_fleet_speaks_before_a_down_stands`). Passive health checks
+/// need no such confirmation.
 fn awaits_the_fleet(session: &Session<'_>, i: usize) -> bool {
     let (spoke, _) = session.crowd.spoke_on(session.fleet, session.region_of(i), asked_since(session, i));
     !spoke && !session.was_down(i) && session.edges[i].blamed != Some(Health::Down)
@@ -118,10 +120,10 @@ fn in_window(session: &Session<'_>, i: usize) -> bool {
 }
 
 impl Doubt {
-    /// What the edges say, but that a mass loss takes nothing by the edges' word alone: what they call Down there is Degraded. None: there
-    /// is no such thing.
+    /// Returns the edge signals with Down lowered to Degraded wherever edges alone would cause a mass failure. Returns
+    /// `None` if nothing changes.
     ///
-    /// INVARIANT: no endpoint becomes Down by the edges' word alone where more than half of its service would be
+    /// INVARIANT: passive health checks alone never make an endpoint Down if more than half of its service would be
     /// (`tests/traffic.rs`, `most_of_a_service_is_never_taken_at_once_by_the_edges_word`).
     pub(super) fn eased(&self, session: &Session<'_>) -> Option<Vec<EdgeWord>> {
         if !self.mass.contains(&true) {
@@ -141,7 +143,7 @@ impl Doubt {
     fn is_mass(&self, service: ServiceIx) -> bool {
         self.mass.get(service.at()).copied().unwrap_or(false)
     }
-    /// When the Down asked for on endpoint `i` has waited one probe period for the others; none: it stands already.
+    /// When the proposed Down of endpoint `i` will have waited one probe period. `None` if it is already Down.
     fn ripens(session: &Session<'_>, i: usize) -> Option<Mono> {
         if session.was_down(i) {
             return None;
@@ -152,7 +154,7 @@ impl Doubt {
     pub(super) fn is_ripe(&self, session: &Session<'_>, i: usize) -> bool {
         Self::ripens(session, i).is_none_or(|at| session.now >= at)
     }
-    /// Whether the Down that endpoint `i`'s own votes ask for must wait.
+    /// Whether the Down proposed by endpoint `i`'s own votes must wait.
     pub(super) fn withholds(&self, session: &Session<'_>, i: usize) -> bool {
         let in_doubt = self.is_mass(session.fleet.endpoints[i].service)
             && !session.was_down(i)
@@ -162,7 +164,8 @@ impl Doubt {
         in_doubt || awaits_the_fleet(session, i)
     }
 
-    /// What to remember of Downs, the services in doubt, and when either could change by time alone.
+    /// Returns the Downs to record, the services under a mass-failure hold, and the next time at which either could
+    /// change without new input.
     pub(super) fn remember(
         &self,
         session: &Session<'_>,
@@ -187,7 +190,7 @@ impl Doubt {
             } else if session.asked_down(i, asked) {
                 downs.push((EndpointIx::from(i), asked_since(session, i)));
                 if awaits_the_fleet(session, i) && !self.is_mass(ServiceIx::from(service)) {
-                    // It is no doubt, and the word that it waits for wakes by itself.
+                    // This is not a mass-failure hold, and the awaited reports trigger a cycle themselves.
                     continue;
                 }
                 match Self::ripens(session, i) {
@@ -202,7 +205,7 @@ impl Doubt {
         let held = |s: &usize| overdue[*s] && !waiting[*s];
         let doubted: Vec<ServiceIx> = (0..overdue.len()).filter(held).map(ServiceIx::from).collect();
         if overdue.contains(&true) || session.eased {
-            // When an earlier Down leaves the window, what is in doubt may no longer be more than half.
+            // When an earlier Down leaves the window, the held capacity may drop to half or less.
             for (_, at) in downs.iter().filter(|d| stands[d.0.at()].health == Health::Down) {
                 earlier(Mono((*at + session.fleet.rules.doubt_window).0.saturating_add(1)));
             }

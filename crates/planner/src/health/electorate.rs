@@ -1,28 +1,28 @@
-//! Who may speak about a place, who of them is fit to, and what their votes amount to.
+//! The quorum rule: which vantages vote on a location, which of them are eligible, and what their votes amount to.
 //!
-//! Owns the quorum rule. Refuses memory: what stood before is the business of `memory`.
+//! This module is stateless; transitions between verdicts are in `transition`.
 
 use tidegate_domain::{
     EndpointIx, Fleet, Health, Millis, Mono, ProviderIx, RegionIx, TargetState, VantageIx, VantageReport, View, Vote,
     VoteKind,
 };
 
-/// Up to so many vantages, every one probes every endpoint.
+/// With up to this many vantages, every vantage probes every endpoint.
 pub const PROBE_FROM_ALL: usize = 9;
-/// In a larger fleet, every region is probed from so many.
+/// In a larger fleet, each region is probed by this many vantages.
 pub const PROBE_FROM: usize = 7;
-/// How many of a region's probers may stand in other regions of its own provider.
+/// How many of a region's probers may be in other regions of the same provider.
 const OWN_PROVIDER_MAX: usize = 2;
 
-/// The numbers of the electorate's rule. There is one rule, [`Quorum::RULE`]; others exist so that
-/// tests can show that a weaker one is caught.
+/// The parameters of the quorum rule. Production uses only [`Quorum::RULE`]; other values exist so that tests can show
+/// that a weaker rule is caught.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quorum {
-    /// Part of the electorate that must be eligible, as (numerator, denominator).
+    /// Fraction of the voters that must be eligible, as (numerator, denominator).
     pub eligible: (u32, u32),
-    /// Part of the eligible that must agree.
+    /// Fraction of the eligible voters that must agree.
     pub agreeing: (u32, u32),
-    /// Number of different providers that the agreeing ones must come from.
+    /// Number of different providers that the agreeing voters must span.
     pub providers: u16,
 }
 impl Quorum {
@@ -30,11 +30,12 @@ impl Quorum {
     pub const RULE: Self = Self { eligible: (1, 2), agreeing: (2, 3), providers: 2 };
 }
 
-/// The vantages that probe the endpoints of `region`, by index.
+/// The vantages that probe the endpoints of `region`, sorted by index. Servers use this to assign targets to probers.
 ///
-/// Up to [`PROBE_FROM_ALL`] configured vantages: all. More: [`PROBE_FROM`] outside the region, by rendezvous hash of the
-/// names, so that a vantage more or less changes few assignments: the best of three providers besides the region's
-/// own first, then by rank, at most two of the region's own provider. The servers hand probers their lists by this.
+/// With up to [`PROBE_FROM_ALL`] configured vantages, all of them probe it. Otherwise [`PROBE_FROM`] vantages outside
+/// the region are chosen by rendezvous hash of the names, so that adding or removing a vantage changes few assignments.
+/// The top-ranked vantages of three other providers come first, then the rest by rank, with at most two from the
+/// region's own provider.
 #[must_use]
 pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
     let all = (0..fleet.vantages.len()).map(VantageIx::from);
@@ -80,33 +81,33 @@ fn rank(place: &str, vantage: &str) -> u64 {
     h ^ (h >> 31)
 }
 
-/// One configured vantage as it stands now: fit to vote, or why not.
+/// One configured vantage and its current eligibility.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Member<'a> {
     pub(super) vantage: VantageIx,
     pub(super) provider: ProviderIx,
     pub(super) region: RegionIx,
-    /// What it sees; none: not eligible.
+    /// Its observations, or `None` if it is not eligible.
     pub(super) targets: Option<&'a [TargetState]>,
-    /// Why it is not eligible, where it is not.
+    /// The reason it is not eligible. Only meaningful if `targets` is `None`.
     pub(super) unfit: VoteKind,
     pub(super) age: Option<Millis>,
     /// When its newest report arrived.
     pub(super) arrived: Option<Mono>,
 }
 impl Member<'_> {
-    /// Its vote, `seen` where it is eligible.
+    /// Its vote: `seen` if it is eligible, otherwise the reason it is not.
     pub(super) fn vote(&self, seen: VoteKind) -> Vote {
         let kind = if self.targets.is_some() { seen } else { self.unfit };
         Vote { vantage: self.vantage, kind, age: self.age }
     }
-    /// What it sees of `endpoint`; `Unseen` where its list is short or it is not eligible.
+    /// Its view of `endpoint`. `Unseen` if its list is too short or it is not eligible.
     pub(super) fn sees(&self, endpoint: EndpointIx) -> TargetState {
         self.targets.and_then(|t| t.get(endpoint.at())).copied().unwrap_or_default()
     }
 }
 
-/// Why a vantage does not vote now; none: it does.
+/// The reason a vantage is not eligible to vote, if any.
 #[must_use]
 pub fn not_eligible(fleet: &Fleet, report: Option<&VantageReport>, now: Mono) -> Option<VoteKind> {
     unfit(fleet, report, needed(fleet), now)
@@ -118,7 +119,7 @@ fn needed(fleet: &Fleet) -> (usize, usize) {
     (fleet.references.len().min(2), networks.len().min(2))
 }
 
-/// All members by vantage index, and the moment when the first eligible one goes stale.
+/// All voters by vantage index, and the time at which the first eligible report goes stale.
 pub(super) fn roll_call<'a>(fleet: &Fleet, view: &'a View, now: Mono) -> (Vec<Member<'a>>, Option<Mono>) {
     let needed = needed(fleet);
     let mut stale_at: Option<Mono> = None;
@@ -145,8 +146,8 @@ pub(super) fn roll_call<'a>(fleet: &Fleet, view: &'a View, now: Mono) -> (Vec<Me
     (members, stale_at)
 }
 
-/// Why a vantage may not vote. The references are hosts outside the fleet: who reaches none is cut off itself, and
-/// what it then says of others is worth nothing. Compared in whole nanoseconds, so that the waking moment is exact.
+/// The reason a vantage may not vote, if any. A vantage that cannot reach the reference hosts is cut off itself, so its
+/// observations are ignored. Times are compared in nanoseconds, so that the wake-up time is exact.
 fn unfit(fleet: &Fleet, report: Option<&VantageReport>, needed: (usize, usize), now: Mono) -> Option<VoteKind> {
     let Some(r) = report else { return Some(VoteKind::Stale) };
     if now > r.arrived + fleet.rules.report_fresh {
@@ -154,7 +155,7 @@ fn unfit(fleet: &Fleet, report: Option<&VantageReport>, needed: (usize, usize), 
     } else if r.revision != fleet.revision {
         Some(VoteKind::OtherRevision)
     } else if r.own.self_doubt {
-        // before its references: one that has just started has not reached any, and is not cut off
+        // Checked before the references: a prober that has just started has not reached any, but is not cut off.
         Some(VoteKind::SelfDoubt)
     } else if usize::from(r.own.references_reached) < needed.0 || usize::from(r.own.reference_networks) < needed.1 {
         Some(VoteKind::CutOff)
@@ -163,18 +164,18 @@ fn unfit(fleet: &Fleet, report: Option<&VantageReport>, needed: (usize, usize), 
     }
 }
 
-/// The electorate of one region: the assigned members outside it. Those outside its provider come first.
+/// The voters for one region: its assigned vantages outside the region. Those outside its provider come first.
 #[derive(Debug, Clone)]
 pub(super) struct Bench<'a> {
     pub(super) members: Vec<Member<'a>>,
-    /// How many of `members` stand outside the provider as well: the electorate when the provider is accused.
+    /// Number of `members` that are also outside the provider. These are the voters on the provider.
     pub(super) foreign: usize,
-    /// What the eligible ones see.
+    /// The observations of the eligible voters.
     eligible: Vec<&'a [TargetState]>,
-    /// The counts when all eligible ones see a target well (nearly every target, nearly always), or failing.
+    /// Precomputed counts for when all eligible voters see a target healthy (the common case) or failing.
     all_well: Count,
     all_failing: Count,
-    /// Positions in `members` by vantage.
+    /// Positions in `members`, sorted by vantage.
     by_vantage: Vec<usize>,
 }
 impl<'a> Bench<'a> {
@@ -219,14 +220,14 @@ impl<'a> Bench<'a> {
     }
 }
 
-/// The votes on one endpoint, and what they amount to.
+/// The votes on one endpoint, and their outcome.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Count {
-    /// Every eligible member sees it well.
+    /// Every eligible voter sees it healthy.
     pub(super) all_well: bool,
     /// It represents an idle pool, and counts in no verdict.
     pub(super) idle: bool,
-    /// Votes of the members outside the region.
+    /// Votes from outside the region.
     pub(super) tally: Tally,
     pub(super) outside_region: Finding,
     pub(super) outside_provider: Finding,
@@ -246,7 +247,7 @@ impl Count {
     }
 }
 
-/// Votes counted, and from how many providers they come.
+/// Vote counts, and the number of providers that they come from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     pub(super) electorate: u16,
@@ -266,7 +267,7 @@ const DOWN: u8 = 4;
 const ANSWERS: u8 = 8;
 
 impl Tally {
-    /// `members` in order of provider; no provider may be counted in two calls.
+    /// `members` must be sorted by provider, and no provider may appear in two calls.
     pub(super) fn add<'a>(&mut self, members: &[Member<'a>], sees: &impl Fn(&Member<'a>) -> TargetState) {
         self.electorate += u16::try_from(members.len()).unwrap_or(u16::MAX);
         let (mut provider, mut counted) = (None, 0_u8);
@@ -299,12 +300,13 @@ impl Tally {
         }
     }
 
-    /// What the votes amount to under `rule`. An eligible member that has not seen the target agrees with nothing.
+    /// The outcome of the votes under `rule`. An eligible voter that has not seen the target agrees with no outcome.
     pub(super) fn finding(&self, rule: &Quorum) -> Finding {
         let part = |n: u16, of: u16, (num, den): (u32, u32)| u32::from(n) * den >= u32::from(of) * num;
         let agree =
             |n: u16, providers: u16| n > 0 && part(n, self.eligible, rule.agreeing) && providers >= rule.providers;
-        // Who has not seen it yet speaks against no answer that others got: probers that start again must not hide a place.
+        // Voters that have not seen the target yet do not count against responses that others got. Otherwise restarting
+        // probers would make a region Unknown.
         let (answers, seen) = (self.up + self.slow, self.up + self.slow + self.down);
         let thin = answers > 0 && part(answers, seen, rule.agreeing) && self.answering_providers >= rule.providers;
         let open = if thin { Finding::Thin } else { Finding::Open };
@@ -312,8 +314,9 @@ impl Tally {
             return open;
         }
         if agree(self.down, self.down_providers) {
-            // INVARIANT: beyond doubt: all eligible but at most one, one of each provider that can still speak,
-            // two providers in all (tests/electorate.rs, `mass_action_needs_agreement_beyond_doubt`).
+            // INVARIANT: a strong Down needs all eligible voters but at most one, including one from every provider
+            // with an eligible voter, and at least two providers (tests/quorum.rs,
+            // `mass_action_needs_agreement_beyond_doubt`).
             let strong = self.down + 1 >= self.eligible
                 && self.down_providers == self.eligible_providers
                 && self.down_providers >= 2;
@@ -338,22 +341,22 @@ impl Tally {
     }
 }
 
-/// What a quorum says at this moment.
+/// The outcome of the current votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Finding {
     /// No quorum either way.
     Open,
-    /// Too few are left for a verdict, or have seen it, but those, of two providers, see it answer: no reason to doubt what was
-    /// well.
-    /// With two clouds dead, this keeps the third one's regions from becoming Unknown when they are needed most.
+    /// Too few voters remain, or have seen the target, for a verdict, but those that have span two providers and see it
+    /// respond. A Healthy target stays Healthy. With two clouds down, this keeps the third one's regions from becoming
+    /// Unknown when they are needed most.
     Thin,
-    /// It answers.
+    /// The target responds.
     Well,
-    /// It answers slowly.
+    /// The target responds slowly.
     Slow,
-    /// It fails.
+    /// The target is failing.
     Down {
-        /// Beyond the doubt that precedes a mass action.
+        /// The vote is close enough to unanimous to pass the mass-failure hold.
         strong: bool,
     },
 }

@@ -1,6 +1,5 @@
-//! The evidence behind each verdict: how every member of the electorate counted.
-//!
-//! Owns the words for `explain`. Decides nothing: the verdicts stand before it is asked.
+//! Collects the evidence behind each verdict for `explain`: how every voter was counted. It runs after the verdicts are
+//! decided and does not affect them.
 
 use super::electorate::{Bench, Count, Member};
 use super::{Judgement, memory};
@@ -10,13 +9,13 @@ use tidegate_domain::{
     Vote, VoteKind,
 };
 
-/// What one member sees of one region.
+/// One voter's view of one region.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sight {
     all: u32,
     failing: u32,
     slow: u32,
-    /// Of these, so many for their user path.
+    /// The part of `slow` that is due to the user path.
     user_path: u32,
     unseen: u32,
 }
@@ -31,7 +30,7 @@ impl Sight {
             TargetState::Failing => self.failing += 1,
         }
     }
-    /// Its vote on the region: by the share of endpoints at which a region falls.
+    /// Its vote on the region, using the same endpoint threshold as the region's verdict.
     fn vote(&self) -> VoteKind {
         if memory::enough(self.failing, self.all) {
             VoteKind::Down
@@ -47,14 +46,14 @@ impl Sight {
     }
 }
 
-/// What every member of every region's electorate sees of the region.
+/// Every voter's view of every region that it votes on.
 #[derive(Debug)]
 pub(super) struct Sights {
-    /// By region, by position in its bench.
+    /// Indexed by region, then by position among the region's voters.
     of: Vec<Vec<Sight>>,
-    /// By region: an endpoint stands there.
+    /// By region: it has at least one endpoint.
     bears: Vec<bool>,
-    /// By region: somebody eligible does not see all of it well.
+    /// By region: an eligible voter sees at least one of its endpoints as not healthy.
     pub(super) doubtful: Vec<bool>,
 }
 impl Sights {
@@ -80,7 +79,7 @@ impl Sights {
         }
         Self { of: sights, bears, doubtful }
     }
-    /// How the member at `position` of the region's bench would vote on it.
+    /// The vote on the region by the voter at `position`.
     pub(super) fn vote(&self, region: usize, position: usize) -> VoteKind {
         self.of[region][position].vote()
     }
@@ -117,8 +116,8 @@ pub(super) fn verdicts(
     all
 }
 
-/// How each vantage outside the provider sees its regions `own` together: Down by the rule for providers, over those that it
-/// probes. In a large fleet that is often one.
+/// The vote of each outside vantage on the provider's regions `own`. It applies the provider rule to the regions that
+/// the vantage probes, which in a large fleet is often just one.
 fn provider_votes(own: &[usize], benches: &[Bench<'_>], sights: &[Vec<Sight>]) -> Vec<Vote> {
     let mut by_vantage: BTreeMap<VantageIx, (Member<'_>, Vec<VoteKind>)> = BTreeMap::new();
     for r in own {
@@ -144,7 +143,7 @@ fn provider_votes(own: &[usize], benches: &[Bench<'_>], sights: &[Vec<Sight>]) -
     by_vantage.values().map(one).collect()
 }
 
-/// Counts the votes on a place.
+/// Builds the verdict on a region or provider from its votes.
 fn of_place(fleet: &Fleet, accused: Accused, standing: (Health, Mono), mut votes: Vec<Vote>) -> Verdict {
     votes.sort_by_key(|v| v.vantage);
     let (health, since) = standing;
@@ -172,7 +171,8 @@ fn of_place(fleet: &Fleet, accused: Accused, standing: (Health, Mono), mut votes
     }
 }
 
-/// The verdict on one endpoint; its votes only when it is not Healthy: sixty thousand lists of "well" help nobody.
+/// The verdict on one endpoint. Votes are included only if it is not Healthy, since a large fleet has sixty thousand
+/// healthy ones.
 fn of_endpoint(endpoint: EndpointIx, bench: &Bench<'_>, count: &Count, standing: EndpointHealth) -> Verdict {
     let tally = &count.tally;
     let (agreeing, agreeing_providers) = tally.agreeing(standing.health);

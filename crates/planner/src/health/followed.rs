@@ -1,33 +1,34 @@
-//! Whether what failed at a place came along when its traffic left: then the fault is the requests' or the load's, and
-//! to move on would carry it from place to place.
+//! Detects failures that followed the traffic to another region. The requests or the load then cause the failure, and
+//! moving again would only carry it from region to region.
 //!
-//! Owns that judgement and its memory (decision 0068). Refuses to move: `pace` takes what left back.
+//! This module moves nothing itself; `pace` moves the traffic back.
 
 use super::traffic::{ERRORS_MIN, Sum, Sums, hold};
 use tidegate_domain::{Blame, Followed, Health, Millis, Mono, Received, RegionIx, ServiceIx, State, Traffic};
 
-/// What a receiver shows is believed when the window holds nothing from before it received, and a report has come since.
+/// A receiver's statistics count once the window holds nothing from before the move, and one more report has arrived.
 const SHOWN: Millis = Millis(Traffic::WINDOW.0 + 1_000);
-/// Nobody of the service is blamed anew so long after it was last seen to follow.
+/// After a failure was last seen to follow the traffic, no new passive failure is recorded for the service for this
+/// long.
 const QUIET: Millis = Millis(60_000);
-/// A receiver that shows less than this part of what the origin had too much is well.
+/// A receiver is healthy if its excess error rate is less than the origin's divided by this.
 const WELL_PART: u64 = 8;
 
-/// What one receiver shows.
+/// The result of comparing one receiver with the origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shown {
-    /// Half of the origin's excess or more.
+    /// It shows at least half of the origin's excess error rate.
     Came,
-    /// Next to nothing of it.
+    /// It shows almost none of it.
     Well,
-    /// Nothing yet, or neither.
+    /// Too early to tell, or in between.
     Open,
 }
 
-/// Which services the problem follows now, and when time alone would change it.
+/// Returns the current followed failures, and the next time at which they could change without new input.
 pub(super) fn judge(sums: &Sums, before: &State, now: Mono) -> (Vec<Followed>, Option<Mono>) {
     let mut found: Vec<Followed> = Vec::new();
-    // An origin that carries again and is well: what its receivers show is their own.
+    // If the origin carries traffic again and is healthy, failures at the receivers are their own.
     let is_well = |service, from, slow| sums.get(&(service, from)).is_some_and(|s| s.is_well(slow));
     for f in before.followed.iter().filter(|f| f.until > now) {
         if is_well(f.service, f.from, f.slow) {
@@ -65,8 +66,8 @@ pub(super) fn judge(sums: &Sums, before: &State, now: Mono) -> (Vec<Followed>, O
     (found, wake)
 }
 
-/// Whether what these edges find of the place is no reason to blame it anew: it took what left a blamed place and has not
-/// had time to show itself, or the problem is known to follow the service.
+/// Whether to suppress a new passive failure for the region: either it took over traffic too recently to be evaluated,
+/// or the service's failure is known to follow its traffic.
 pub(super) fn excuses(
     followed: &[Followed],
     received: &[Received],
@@ -76,31 +77,32 @@ pub(super) fn excuses(
 ) -> bool {
     let mut took = received.iter().filter(|r| (r.service, r.to) == (service, region)).peekable();
     let follows = followed.iter().any(|f| f.service == service);
-    // One that took nothing and fails outright has a fault of its own.
+    // A region that took over no traffic and fails outright has a problem of its own.
     let own = health == Health::Down && took.peek().is_none();
     (follows && !own) || took.any(|r| r.at + SHOWN > now)
 }
 
-/// The place that was left.
+/// The region that the traffic left.
 struct Origin {
     service: ServiceIx,
     region: RegionIx,
-    /// Since when it is blamed: what took something before that has nothing to do with it.
+    /// When its failure began. Diversions from before then are unrelated.
     since: Option<Mono>,
-    /// Basis points that failed there.
+    /// Its error rate in basis points.
     rate: u64,
     slow: bool,
 }
 
 impl Origin {
-    /// By what fails there now, where that is measured: the blame is renewed by it in this very judgement.
+    /// Uses the current error rate if one is measured, because this same evaluation will update the failure with it.
     fn of(b: &Blame, sums: &Sums) -> Self {
         let now = sums.get(&(b.service, b.region)).map(Sum::rate).filter(|rate| *rate >= Traffic::ERRING);
         let (service, region, rate) = (b.service, b.region, u64::from(now.unwrap_or(b.rate).get()));
         Self { service, region, since: Some(b.since), rate, slow: b.slowness.is_some() }
     }
 
-    /// The receiver that shows it most; none where one of them is well: then what another shows is its own.
+    /// The receiver where the failure is most visible. Returns `None` if any receiver is healthy, since failures at the
+    /// others are then their own.
     fn worst<'a>(&self, sums: &'a Sums, received: &[Received], now: Mono) -> Option<(RegionIx, &'a Sum)> {
         let mut worst: Option<(RegionIx, &Sum)> = None;
         for r in received.iter().filter(|r| {

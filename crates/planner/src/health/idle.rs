@@ -1,4 +1,4 @@
-//! Finds the pools that have no pod on purpose. Their endpoints do not answer, and that says nothing about their region.
+//! Finds pools that intentionally have no pods. Their endpoints do not respond, which says nothing about their region.
 
 use super::electorate::{Count, Finding};
 use tidegate_domain::{Fleet, Health, PodPool, PoolIx, PoolObservation, State, View};

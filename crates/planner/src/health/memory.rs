@@ -1,38 +1,39 @@
-//! From what a quorum says now to the verdict that stands: down fast, up slow, Unknown where nobody can tell.
+//! The state machine from the current vote outcome to the verdict: down quickly, up slowly, and Unknown without a
+//! quorum.
 //!
-//! Owns the steps of one endpoint in time and the census of places. Refuses votes and doubt.
+//! Also aggregates endpoint health into region and provider health.
 
 use super::electorate::Finding;
 use tidegate_domain::{EndpointHealth, Health, Millis, Mono, ServiceIx};
 
-/// `EndpointHealth::well_since` of an endpoint that is not Healthy only because nobody could tell, or because its
-/// region or provider is Down: no quorum ever called it failing, so it need not be seen well for a time again.
+/// Sentinel for `EndpointHealth::well_since`: the endpoint is not Healthy only because there was no quorum, or because
+/// its region or provider is Down. No quorum ever saw it fail, so it skips the recovery delay.
 pub(crate) const PRESUMED_WELL: Mono = Mono(0);
 
-/// `EndpointHealth::well_since` of an endpoint that no quorum has judged since the server knows it: the first word of
-/// one counts at once, but nothing is there yet that fewer could keep.
+/// Sentinel for `EndpointHealth::well_since`: no quorum has voted on the endpoint since the server learned of it. The
+/// first quorum takes effect immediately, but there is no Healthy state yet that fewer votes could maintain.
 const NEVER_JUDGED: Mono = Mono(1);
 
-/// Where one endpoint goes by its own votes.
+/// The next state of one endpoint, based on its own votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Step {
     pub(super) health: Health,
     pub(super) well_since: Option<Mono>,
-    /// When the same votes would say something else.
+    /// When the same votes would give a different result.
     pub(super) wake: Option<Mono>,
 }
 
-/// Whether `was` has never been judged.
+/// Whether `was` has never been evaluated.
 pub(super) fn unjudged(was: &EndpointHealth) -> bool {
     *was == EndpointHealth::default()
 }
 
-/// Whether no quorum has ever had a word on what stands as `health`.
+/// Whether no quorum has ever voted on the endpoint.
 pub(super) fn never_judged(health: &EndpointHealth) -> bool {
     health.health == Health::Unknown && (unjudged(health) || health.well_since == Some(NEVER_JUDGED))
 }
 
-/// The table of one endpoint: (what stood, what a quorum finds) → what stands.
+/// The transition table for one endpoint: (previous verdict, vote outcome) → new verdict.
 #[inline]
 pub(super) fn step(was: &EndpointHealth, finding: Finding, now: Mono, up_after: Millis) -> Step {
     let unknown = |since: Mono| was.health == Health::Unknown && was.well_since == Some(since);
@@ -41,7 +42,7 @@ pub(super) fn step(was: &EndpointHealth, finding: Finding, now: Mono, up_after: 
     let presumed = was_well || new;
     let to = |health| Step { health, well_since: None, wake: None };
     match finding {
-        // Down fast.
+        // Go down immediately.
         Finding::Down { .. } => to(Health::Down),
         Finding::Thin if was_well => to(Health::Healthy),
         Finding::Open | Finding::Thin => {
@@ -49,13 +50,13 @@ pub(super) fn step(was: &EndpointHealth, finding: Finding, now: Mono, up_after: 
             Step { well_since: kept, ..to(Health::Unknown) }
         }
         Finding::Slow if presumed || was.health == Health::Degraded => to(Health::Degraded),
-        // Answering slowly is a way up too: not sooner than the time that well takes.
+        // Recovering to Degraded takes as long as recovering to Healthy.
         Finding::Slow => match was.since + up_after {
             due if now >= due => to(Health::Degraded),
             due => Step { wake: Some(due), ..to(was.health) },
         },
         Finding::Well if presumed => to(Health::Healthy),
-        // Up slow: well without a break.
+        // Recover only after being healthy without interruption.
         Finding::Well => {
             let start = was.well_since.unwrap_or(now);
             let due = start + up_after;
@@ -68,7 +69,7 @@ pub(super) fn step(was: &EndpointHealth, finding: Finding, now: Mono, up_after: 
     }
 }
 
-/// The endpoints of one region by health.
+/// Counts of one region's endpoints by health.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Census {
     pub(super) all: u32,
@@ -81,10 +82,10 @@ pub(super) struct Census {
     down_services: bool,
 }
 
-/// A region falls when so many per cent of its endpoints do.
+/// A region is Down when this percentage of its endpoints is.
 pub const REGION_DOWN_PERCENT: u64 = 60;
 
-/// Whether `n` of `all` reach the share at which a region falls.
+/// Whether `n` of `all` reaches [`REGION_DOWN_PERCENT`].
 pub(super) fn enough(n: u32, all: u32) -> bool {
     all > 0 && u64::from(n) * 100 >= u64::from(all) * REGION_DOWN_PERCENT
 }
@@ -120,7 +121,7 @@ impl Census {
     }
 }
 
-/// A provider by its endpoint-bearing regions: Down when two are, or all.
+/// The health of a provider, from its regions that have endpoints. It is Down if two of them are, or all.
 pub(super) fn provider_health(regions: impl Iterator<Item = Health>) -> Health {
     let (mut all, mut down, mut unknown, mut degraded) = (0_u32, 0_u32, 0_u32, 0_u32);
     for h in regions {

@@ -1,7 +1,8 @@
-//! Verdicts on endpoints, regions and providers, by the electorate's rule.
+//! Health verdicts on endpoints, regions and providers, by quorum of the vantages.
 //!
-//! Owns: who may vote, what a quorum is, down fast and up slow, doubt before mass action, and the recognition of
-//! all-down. Refuses: weights (Unknown and doubt say *hold*, the planner holds), probing, clocks.
+//! Covers voter eligibility, the quorum rule, fast failure and slow recovery, the mass-failure hold, and detecting that
+//! all regions of a class are down. It does not set weights: for Unknown verdicts and holds, the planner leaves them
+//! unchanged.
 
 mod api;
 mod crowd;
@@ -40,57 +41,58 @@ use tidegate_domain::{
     View,
 };
 use traffic::EdgeWord;
-pub(crate) use traffic::{ERRORS_MIN, ends as blame_ends};
+pub(crate) use traffic::{ERRORS_MIN, ends as passive_failure_ends};
 
-/// What was found, and what is to be remembered for the next judgement.
+/// The result of a health evaluation, including the state for the next one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Judgement {
-    /// By endpoint index, for [`State::endpoints`].
+    /// Indexed by endpoint, for [`State::endpoints`].
     pub endpoints: Vec<EndpointHealth>,
-    /// By region index: verdict and since when. A region without endpoints is Healthy: nothing there could fail.
+    /// Indexed by region: the verdict and when it last changed. A region without endpoints is Healthy.
     pub regions: Vec<(Health, Mono)>,
-    /// By provider index: verdict and since when.
+    /// Indexed by provider: the verdict and when it last changed.
     pub providers: Vec<(Health, Mono)>,
-    /// By endpoint index: the Downs of the doubt window with the moment each began to stand, and Downs that are not
-    /// yet acted on (waiting or doubted: the endpoint is Unknown) with the moment a quorum first asked for them.
+    /// Sorted by endpoint. Holds the Downs within the mass-failure window, with the time each took effect, and pending
+    /// Downs (the endpoint is Unknown meanwhile), with the time a quorum first proposed them.
     pub recent_downs: Vec<(EndpointIx, Mono)>,
-    /// Probers that are cut off themselves, by vantage index: their votes count neither for nor against.
+    /// Cut-off probers, sorted by vantage. Their votes are ignored.
     pub cut_off: Vec<CutOff>,
-    /// Regions that are not reached from one side, by side and region: no verdict for all.
+    /// Regions that are unreachable from one side only, sorted by side and region.
     pub paths: Vec<PathFailure>,
-    /// Services in regions that the edges' own requests find erring or failing, by service and region.
+    /// Services that fail passive health checks in a region, sorted by service and region.
     pub blamed: Vec<Blame>,
-    /// Single endpoints that they find so beside siblings that are well, by endpoint: left out alone.
+    /// Individual endpoints that fail passive health checks while their siblings are healthy, sorted by endpoint.
     pub outliers: Vec<Outlier>,
-    /// Providers whose own API is in trouble, by provider index: nothing is changed there but for safety.
+    /// Providers whose API is impaired, sorted by provider. Only safety moves may change anything there.
     pub apis: Vec<ApiTrouble>,
-    /// The gossip is cut.
+    /// The current gossip partition, if any.
     pub partition: Option<Partition>,
-    /// Path failures that await the word of those elsewhere, by side and region.
+    /// Path failures awaiting confirmation from probers elsewhere, sorted by side and region.
     pub suspected_paths: Vec<SuspectedPath>,
-    /// Providers outside which fewer than half of a large fleet are or were just heard, by provider index.
+    /// In a large fleet: providers for which fewer than half of the outside vantages are, or recently were, reporting.
+    /// Sorted by provider.
     pub unheard: Vec<Unheard>,
-    /// Services whose problem came along when their traffic left a place, by service and place left.
+    /// Services whose failures followed their traffic to another region, sorted by service and source.
     pub followed: Vec<Followed>,
-    /// Providers, regions, endpoints, each in index order; places without endpoints have none. Votes are filled for
-    /// providers, regions and the endpoints that are not Healthy.
+    /// Providers, regions and endpoints, each in index order. Locations without endpoints have no verdict. Votes are
+    /// filled in for providers, regions and endpoints that are not Healthy.
     pub verdicts: Vec<Verdict>,
-    /// Services for which a mass action is not yet allowed: more than half of their capacity is called Down, a probe
-    /// period has passed, and still not beyond doubt. The endpoints in doubt are Unknown.
+    /// Services under a mass-failure hold: more than half of their capacity is voted Down and a probe period has
+    /// passed, but the votes are still not strong enough. The affected endpoints are Unknown.
     pub doubted: Vec<ServiceIx>,
-    /// Classes whose every permitted region that bears endpoints of the service is Down or Unknown, one at least Down.
-    /// A region counts as Down for a class also when all endpoints of the class's service in it are.
+    /// Classes for which every permitted region with endpoints of the service is Down or Unknown, and at least one is
+    /// Down. A region also counts as Down for a class if all of the service's endpoints in it are.
     pub all_down: Vec<ClassIx>,
-    /// Classes whose every such region is Unknown, none Down, and of which something has been known before: the weights
-    /// stay as they do for Unknown, but a person must know. After a start, when nothing is known yet, none.
+    /// Classes for which every such region is Unknown after having had a verdict. The weights stay, as always for
+    /// Unknown, but an operator must be alerted. Empty after a start, when nothing is known yet.
     pub out_of_sight: Vec<ClassIx>,
     /// By pool index: it has no ready pod and no traffic.
     pub idle: Vec<bool>,
-    /// The earliest moment, later than now, at which a judgement of the same view could say something else.
+    /// The earliest future time at which evaluating the same observations could give a different result.
     pub wake: Option<Mono>,
 }
 
-/// Whether an endpoint is, or stands in, one of these.
+/// Whether the endpoint is, or is located in, one of these subjects.
 pub(crate) fn lies_in(fleet: &Fleet, endpoint: EndpointIx, of: &[Accused]) -> bool {
     let region = fleet.endpoints[endpoint.at()].region;
     of.iter().any(|a| match a {
@@ -101,7 +103,7 @@ pub(crate) fn lies_in(fleet: &Fleet, endpoint: EndpointIx, of: &[Accused]) -> bo
 }
 
 impl Judgement {
-    /// What the last cycle found, as far as its state keeps it: without evidence, doubt and alarms.
+    /// Rebuilds the last cycle's result from its state, without evidence, mass-failure holds or alarms.
     pub(crate) fn remembered(state: &State) -> Self {
         Self {
             endpoints: state.endpoints.clone(),
@@ -131,14 +133,14 @@ impl Judgement {
         idle::endpoints(fleet, &self.idle).collect()
     }
 
-    /// Whether the endpoint answers and is left out all the same: its siblings answer better.
+    /// Whether the endpoint responds but is ejected because its siblings perform better.
     pub(crate) fn is_left_alone(&self, endpoint: EndpointIx) -> bool {
         let known = self.outliers.binary_search_by_key(&endpoint, |o| o.endpoint);
         let degraded = |e: EndpointIx| self.endpoints.get(e.at()).is_some_and(|h| h.health == Health::Degraded);
         known.is_ok_and(|at| self.outliers[at].stands()) && degraded(endpoint)
     }
-    /// As this, but that these are Down from `now` on, beyond doubt: for questions of what if. The verdicts' evidence is left
-    /// as it is.
+    /// Marks these subjects as Down from `now` on, bypassing the mass-failure hold, for what-if queries. The verdicts'
+    /// evidence is left unchanged.
     pub(crate) fn without(mut self, fleet: &Fleet, lost_places: &[Accused], now: Mono) -> Self {
         let mut fresh = Vec::new();
         for (e, health) in self.endpoints.iter_mut().enumerate().filter(|(_, h)| h.health != Health::Down) {
@@ -169,21 +171,23 @@ impl Judgement {
     }
 }
 
-/// Judges the whole fleet by [`Quorum::RULE`]. Total: bad news are verdicts, not errors.
+/// Evaluates the health of the whole fleet by [`Quorum::RULE`]. Never fails: outages are verdicts, not errors.
 ///
-/// `before` gives the memory of the last judgement (shorter lists: never judged); `now` is this process's monotonic
-/// clock. The mask and the view's drains decide no verdict, but what a service would lose by one. Judging the same view again before [`Judgement::wake`], with this judgement as memory, finds the same.
+/// `before` is the state from the last evaluation; entries missing from its lists have never been evaluated. `now` is
+/// this process's monotonic clock. The mask and the drains do not decide any verdict, only how much capacity a service
+/// would lose by one. Evaluating the same observations again before [`Judgement::wake`], with this result as the state,
+/// gives the same result.
 ///
-/// One thing is easier than a verdict: to stay Healthy. Where too few of an electorate are left, or have seen a place since
-/// they started, but two thirds of those, from two providers, see it answer, what was Healthy stays so. A probe that is answered proves that the
-/// place is alive, however many probers died elsewhere; and the last cloud's regions must not become Unknown when two
-/// others have gone. Down, Degraded and the way up always take the whole rule.
+/// Staying Healthy needs less than a full quorum. If too few voters remain, or have probed a location since they
+/// started, it stays Healthy as long as two thirds of those that have, from two providers, see it respond. A response
+/// proves that the location is alive however many probers died elsewhere, and the last cloud's regions must not become
+/// Unknown when two others have failed. Down, Degraded and recovery always need the full quorum.
 #[must_use]
 pub fn judge(fleet: &Fleet, mask: &Mask, view: &View, before: &State, now: Mono) -> Judgement {
     judge_by(&Quorum::RULE, fleet, mask, view, before, now)
 }
 
-/// As [`judge`], by another rule: for tests that show what the rule prevents. Nothing that ships calls it.
+/// Like [`judge`], with a different quorum rule. Used only by tests that show what the real rule prevents.
 #[must_use]
 pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: &State, now: Mono) -> Judgement {
     let (mut roll, stale_at) = electorate::roll_call(fleet, view, now);
@@ -207,9 +211,9 @@ pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: 
     let (counts, edges) = (counts.as_slice(), blames.as_slice());
     let ask = Session { fleet, mask, view, before, now, crowd: &crowd, counts, edges, stirred: &stirred, eased: false };
     let mut judged = one_look(&ask);
-    // What a verdict's own standing changes (a place that no longer holds, a Down that is no longer new) takes effect
-    // at once and not with the next cycle: INVARIANT: judging again finds the same (`judging_again_changes_nothing`).
-    // In the steady state nothing changed and the first look was the last.
+    // A new verdict can change the result itself, for example when a Down is no longer new. Iterate so that this takes
+    // effect now rather than in the next cycle. INVARIANT: evaluating again gives the same result
+    // (`repeated_evaluation_changes_nothing`). In the steady state, the first pass is the only one.
     let mut known = (&before.endpoints, &before.regions, &before.providers, &before.recent_downs);
     let mut memory: State;
     for _ in 1..LOOKS_MAX {
@@ -241,10 +245,10 @@ pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: 
     judged
 }
 
-/// Looks per judgement at most: enough for each of 20,000 random worlds to settle.
+/// Maximum passes per evaluation. This was enough for each of 20,000 random test cases to converge.
 const LOOKS_MAX: usize = 7;
 
-/// From the counted votes and what stood before to what stands; verdicts and all-down are left to the caller.
+/// Computes the new health from the vote counts and the previous state. The caller fills in verdicts and all-down.
 fn one_look(session: &Session<'_>) -> Judgement {
     let found = look(session);
     debug_assert_eq!(found, look(&Session { stirred: &Stirred::all(session.fleet, session.counts), ..*session }));
@@ -295,17 +299,17 @@ fn look(session: &Session<'_>) -> Judgement {
     }
 }
 
-/// What the electorates find about one endpoint now.
+/// The current evidence about one endpoint.
 #[derive(Debug, Clone, Copy)]
 struct Seen {
     count: Count,
-    /// Where that takes it, by its own votes and the edges' requests.
+    /// Its next state, based on its own votes and passive health checks.
     step: Step,
-    /// What the edges' requests say of its service there.
+    /// The passive health check signal for its service and region.
     edges: EdgeWord,
 }
 
-/// One judgement under way.
+/// The inputs of one evaluation pass.
 struct Session<'a> {
     fleet: &'a Fleet,
     mask: &'a Mask,
@@ -313,16 +317,17 @@ struct Session<'a> {
     before: &'a State,
     now: Mono,
     crowd: &'a Crowd,
-    /// By endpoint.
+    /// Indexed by endpoint.
     counts: &'a [Count],
-    /// By endpoint.
+    /// Indexed by endpoint.
     edges: &'a [EdgeWord],
     stirred: &'a Stirred,
-    /// Some of them count as Degraded only because more than half of their service would else be Down.
+    /// Some edge signals were lowered from Down to Degraded, because more than half of their service would otherwise be
+    /// Down.
     eased: bool,
 }
 
-/// Health of the places, by index. A Down provider's regions are Down.
+/// The health of regions and providers, by index. A Down provider's regions are Down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Places {
     regions: Vec<Health>,
@@ -334,7 +339,7 @@ impl Seen {
     fn of(fleet: &Fleet, count: Count, edges: EdgeWord, was: &EndpointHealth, now: Mono) -> Self {
         let finding = traffic::worse(count.outside_region, edges);
         let mut step = memory::step(was, finding, now, fleet.rules.up_after);
-        // The probers see it well: when the edges' word is over, so is this.
+        // Probers see it healthy, so it recovers as soon as the passive failure ends.
         if edges.alone && step.health == Health::Degraded && count.outside_region == Finding::Well {
             step.well_since = Some(PRESUMED_WELL);
         }
@@ -366,11 +371,11 @@ impl Session<'_> {
         self.before.regions.get(r.at()).is_some_and(|h| h.0 == Health::Down)
     }
 
-    /// How endpoint `i` counts when its region, and when its provider is accused, before any doubt.
+    /// The health that endpoint `i` contributes to its region and to its provider, before the mass-failure hold.
     fn as_seen(&self, i: usize) -> (Health, Health) {
         let s = self.seen(i);
-        // The edges' word is about one service: a place falls by the electorate alone, also while what the edges took out
-        // is on its way up again. Of a single endpoint it says nothing about the place at all.
+        // A passive failure concerns one service, so only probe votes can take a region down, even while endpoints that
+        // the edges ejected are recovering. A single outlier says nothing about its region.
         let own = match s.step.health {
             Health::Down | Health::Degraded if s.edges.alone => match s.count.outside_region {
                 Finding::Well | Finding::Thin => Health::Healthy,
@@ -384,10 +389,10 @@ impl Session<'_> {
         let holds = self.provider_was_down(self.fleet.provider_of(self.region_of(i)));
         let for_provider = match s.count.outside_provider {
             Finding::Down { .. } => Health::Down,
-            // Too few can speak of the provider as a whole, but its regions are known to be well.
+            // There are too few voters on the provider as a whole, but its regions are known to be healthy.
             Finding::Open | Finding::Thin if own == Health::Healthy => Health::Healthy,
             Finding::Open | Finding::Thin => Health::Unknown,
-            // A provider comes up no faster than its endpoints, and does not fall by those that are on their way up.
+            // A provider recovers no faster than its endpoints, and recovering endpoints do not take it down.
             Finding::Well | Finding::Slow if own == Health::Down && holds => Health::Down,
             Finding::Well | Finding::Slow if matches!(own, Health::Down | Health::Unknown) => Health::Unknown,
             Finding::Well if own != Health::Degraded => Health::Healthy,
@@ -396,8 +401,8 @@ impl Session<'_> {
         (own, for_provider)
     }
 
-    /// As [`Self::as_seen`], but a new Down counts only when the fleet has spoken since it was first asked for, and in places
-    /// where a mass action is at stake only beyond doubt.
+    /// Like [`Self::as_seen`], but a new Down counts only once the fleet has reported since it was proposed and, where
+    /// it could cause a mass failure, only with a strong vote.
     fn beyond_doubt(&self, i: usize, doubt: &doubt::Doubt) -> (Health, Health) {
         let (own, for_provider) = self.as_seen(i);
         let (r, s) = (self.region_of(i), self.seen(i));
@@ -419,13 +424,14 @@ impl Session<'_> {
         )
     }
 
-    /// The places' health, each endpoint counted as `counts` says for (its region, its provider).
+    /// Aggregates the health of regions and providers. `counts` gives each endpoint's contribution to (its region, its
+    /// provider).
     fn places(&self, counts: impl Fn(usize) -> (Health, Health)) -> Places {
         let fleet = self.fleet;
         let (mut own, mut for_provider) = (self.stirred.calm.clone(), self.stirred.calm.clone());
         for i in self.stirred() {
             let (e, (a, b)) = (&fleet.endpoints[i], counts(i));
-            // A machine that was given notice says nothing of its place when it goes.
+            // The loss of an instance with an eviction notice says nothing about its region.
             if (a, b) != (Health::Healthy, Health::Healthy) && self.view.weighed.is_evicted(i.into()) {
                 continue;
             }
@@ -445,14 +451,15 @@ impl Session<'_> {
         Places { regions: regions.collect(), providers }
     }
 
-    /// Whether endpoint `i` is Down by its own votes or its place's under `places`, before any doubt.
+    /// Whether endpoint `i` is Down by its own votes or by its region's health in `places`, before the mass-failure
+    /// hold.
     fn asked_down(&self, i: usize, places: &Places) -> bool {
         let accused = || self.counts[i].outside_region.is_down() || self.edges[i].blamed.is_some() || self.was_down(i);
         places.regions[self.region_of(i).at()] == Health::Down
             || (accused() && self.seen(i).step.health == Health::Down)
     }
 
-    /// What stands for endpoint `i` from now on.
+    /// The new verdict for endpoint `i`.
     fn settle(&self, i: usize, stands: &Places, doubt: &doubt::Doubt) -> EndpointHealth {
         let (was, seen) = (self.was(i), self.seen(i));
         let mut step = seen.step;
@@ -460,7 +467,7 @@ impl Session<'_> {
             step = memory::step(&was, Finding::Open, self.now, self.fleet.rules.up_after);
         }
         if stands.regions[self.region_of(i).at()] == Health::Down && step.health != Health::Down {
-            // Its own votes call it well: it need not prove that again when its place returns.
+            // Its own votes say healthy, so it skips the recovery delay when its region returns.
             let well = step.health == Health::Healthy && !seen.count.outside_provider.is_down();
             step = Step { health: Health::Down, well_since: well.then_some(PRESUMED_WELL), wake: None };
         }
@@ -472,7 +479,7 @@ impl Session<'_> {
         }
     }
 
-    /// Adds since when to the health of places; `place_of` gives the place of a region.
+    /// Pairs each location's health with the time it last changed. `place_of` maps a region to its location.
     fn since(
         &self,
         healths: &[Health],
@@ -496,14 +503,15 @@ impl Session<'_> {
     }
 }
 
-/// Classes that have lost every place they may be in: one at least is Down; all are only Unknown, but were known before.
+/// Classes that have lost every permitted region. Returns those with at least one region Down, and those whose regions
+/// are all Unknown but had verdicts before.
 pub(crate) fn lost(fleet: &Fleet, judged: &Judgement) -> (Vec<ClassIx>, Vec<ClassIx>) {
     let Judgement { endpoints, regions, .. } = judged;
     let mut found = (Vec::new(), Vec::new());
     if endpoints.iter().all(|e| !matches!(e.health, Health::Down | Health::Unknown)) {
         return found;
     }
-    // By backend and region: how many endpoints, Down, Unknown, judged at any time.
+    // By backend and region: the number of endpoints in total, Down, Unknown, and ever voted on.
     let width = fleet.regions.len();
     let (backends, idle) = (Backends::of(fleet), judged.idle_endpoints(fleet));
     let mut counts = vec![[0_u32; 4]; backends.count() * width];

@@ -1,8 +1,8 @@
-//! Single endpoints that the edges' own requests find worse than their siblings: each is left out alone, and its place stays.
+//! Outlier detection: ejects individual endpoints that perform worse than their siblings on real requests, while their
+//! region keeps serving.
 //!
-//! Owns that rule (decision 0073) and its memory; what an accusation takes, how long it stands and when it is tried again is
-//! `traffic`'s. Refuses verdicts on places: what fails here counts for no region or provider, and not in the sum by which the
-//! place is blamed.
+//! The failure thresholds, ejection time and retries are defined in `traffic`. An outlier's errors count towards no
+//! region or provider verdict, and are excluded from the region's passive health statistics.
 
 use super::electorate::Count;
 use super::traffic::{Accusation, EndpointSums, Sum, Sums, faded};
@@ -13,21 +13,22 @@ use tidegate_domain::{Blame, EndpointIx, Fleet, Health, Mono, Outlier, RegionIx,
 #[derive(Debug, Clone, Copy, Default)]
 struct Siblings {
     all: u32,
-    /// Accused by the edges, or called failing by the probers.
+    /// Endpoints reported as bad by edges or as failing by probers.
     ill: u32,
 }
 
 impl Siblings {
-    /// Most of the others than an ill one are well.
+    /// Whether, for one unhealthy endpoint, most of the others are healthy.
     fn mostly_well(self) -> bool {
         (self.all - self.ill) * 2 > self.all.saturating_sub(1)
     }
 }
 
-/// Who is left out now, and when time alone would change it.
+/// Returns the current outliers, and the next time at which they could change without new input.
 ///
-/// INVARIANT: no endpoint is left out anew but by two edges and most of those that sent it anything, far above chance, and
-/// beside siblings of which most are well (`tests/outliers.rs`, `an_outlier_needs_its_rule`).
+/// INVARIANT: an endpoint is newly ejected only if at least two edges and most of those that used it report it, the
+/// difference is far beyond chance, and most of its siblings are healthy (`tests/outliers.rs`,
+/// `ejection_requires_all_outlier_conditions`).
 pub(super) fn judge(
     fleet: &Fleet,
     (places, single): (&Sums, &EndpointSums),
@@ -38,10 +39,10 @@ pub(super) fn judge(
     if single.is_empty() && before.outliers.is_empty() {
         return (Vec::new(), None);
     }
-    // What the probers see failing too they will also see well again: it need not wait for a trial.
+    // If probers also see it failing, they will see it recover too, so it need not wait out an ejection.
     let is_dead = |e: EndpointIx| counts.get(e.at()).is_none_or(|c| c.outside_region.is_strong());
     let stood = before.outliers.iter().filter(|o| !is_dead(o.endpoint));
-    // Who is over now stands in nobody's way any more: judging again finds the same.
+    // Expire old ejections first, so that they do not block new ones and a repeated evaluation gives the same result.
     let mut found: BTreeMap<EndpointIx, Blame> =
         stood.filter_map(|o| Some((o.endpoint, faded(o.blame, now, &mut None)?))).collect();
     let siblings = siblings(fleet, single, &found, counts);
@@ -56,7 +57,7 @@ pub(super) fn judge(
             found.insert(*endpoint, blame);
         }
     }
-    // Who still answers some is better than nobody.
+    // If every endpoint is unhealthy, one that serves some requests is better than none.
     for b in found.values_mut().filter(|b| b.health == Health::Degraded) {
         if siblings.get(&(b.service, b.region)).is_none_or(|s| s.ill >= s.all) {
             b.health = Health::Healthy;
@@ -69,14 +70,14 @@ pub(super) fn judge(
     (kept.collect(), wake)
 }
 
-/// Whether the siblings do what this endpoint does not: they are well, and chance does not explain the difference.
+/// Whether the siblings are healthy and chance does not explain the difference from this endpoint.
 fn is_worse(accusation: &Accusation, sum: &Sum, rest: &Sum) -> bool {
     let slow = accusation.slowness.is_some();
     let apart = || Traffic::stands_out((sum.issued, sum.errors), (rest.issued, rest.errors));
     rest.is_well(slow) && (slow || apart())
 }
 
-/// Of each place with an endpoint that is accused now or was.
+/// Sibling counts for each service and region with a current or previous outlier.
 fn siblings(
     fleet: &Fleet,
     single: &EndpointSums,

@@ -1,17 +1,18 @@
-//! The gossip of this server is cut: probers are lost to it though the places where they stand are seen well.
+//! Detects a gossip partition: this server has lost contact with probers whose regions are healthy.
 //!
-//! Owns that finding. Refuses a verdict: a lost member is a fact about the path to a prober, never about a target.
+//! A lost member says something about the path to that prober, never about a target, so no verdict follows.
 
 use tidegate_domain::{Fleet, Health, LostMember, Millis, Mono, Partition, RegionIx, View};
 
-/// One lost prober has died or is being renewed; so many at once rather stand behind a cut.
+/// A single lost prober has probably died or is being upgraded. This many at once suggest a partition.
 const LOST_MIN: usize = 2;
-/// So far apart are the first and the last whom one cut takes away: the gossip sees some in 2 s, and the last after 9.
+/// Maximum time between the first and last loss in one partition. Gossip notices some after 2 s and the last after 9 s.
 const AT_ONCE: Millis = Millis(10_000);
-/// A place that comes back has its probers in the gossip again within so long.
+/// Time allowed for the probers of a recovered region to rejoin gossip.
 const HEALED: Millis = Millis(10_000);
 
-/// What is found now and when time alone would change it. `regions` are the verdicts that stand.
+/// Returns the current partition, and the next time at which it could change without new input. `regions` are the
+/// current verdicts.
 pub(super) fn judge(
     fleet: &Fleet,
     view: &View,
@@ -29,7 +30,8 @@ pub(super) fn judge(
         .filter(beside_well)
         .partition(|m| stood(m) || place(m).is_some_and(|r| regions[r.at()].1 + HEALED <= now));
     let wake = unripe.iter().filter_map(|m| Some(regions[place(m)?.at()].1 + HEALED)).min();
-    // INVARIANT: who died weeks apart are no cut (`tests/partition.rs`, `who_is_lost_one_by_one_is_no_cut`).
+    // INVARIANT: probers lost weeks apart are not a partition (`tests/partition.rs`,
+    // `who_is_lost_one_by_one_is_no_cut`).
     let near = |a: &LostMember, b: &LostMember| a.since.since(b.since).max(b.since.since(a.since)) <= AT_ONCE;
     let together = |m: &LostMember| stood(m) || ripe.iter().any(|o| o.vantage != m.vantage && near(o, m));
     let mut lost: Vec<_> = ripe.iter().filter(|m| together(m)).map(|m| m.vantage).collect();

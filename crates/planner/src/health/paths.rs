@@ -1,8 +1,8 @@
-//! Regions that are not reached from one side: by the probers near some clients, or in one provider, while enough probers
-//! elsewhere see them well.
+//! Detects path failures: regions that the probers near a client group, or in one provider, cannot reach while enough
+//! probers elsewhere see them healthy.
 //!
-//! Owns that finding and its memory: at once when it begins, slowly over. Refuses a verdict for all; whom it concerns and
-//! why is decision 0048.
+//! A path failure starts immediately and ends slowly. It affects only that side and is never a global verdict
+//! (docs/concepts/detection.md).
 
 use super::crowd::Crowd;
 use super::electorate::{Bench, Member};
@@ -12,11 +12,11 @@ use tidegate_domain::{
     VoteKind,
 };
 
-/// One prober's word alone moves nothing.
+/// A single prober's report never moves traffic.
 const NEAR_MIN: u16 = 2;
 
-/// The probers that stand near the clients of `group`: in its area and under its law; where these are fewer than two, in its
-/// area. By index.
+/// The probers near the clients of `group`, sorted by index: those in its area and jurisdiction or, if there are fewer
+/// than two, all in its area.
 #[must_use]
 pub fn near(fleet: &Fleet, group: GroupIx) -> Vec<VantageIx> {
     let of = &fleet.groups[group.at()];
@@ -29,7 +29,7 @@ pub fn near(fleet: &Fleet, group: GroupIx) -> Vec<VantageIx> {
     if same.len() >= usize::from(NEAR_MIN) { same } else { pick(&area) }
 }
 
-/// The sides from which regions are looked at.
+/// The sides from which regions are probed, with their probers.
 fn sides(fleet: &Fleet) -> Vec<(PathFrom, Vec<VantageIx>)> {
     let groups = (0..fleet.groups.len()).map(GroupIx::from).map(|g| (PathFrom::Group(g), near(fleet, g)));
     let of = |p: ProviderIx| {
@@ -40,7 +40,8 @@ fn sides(fleet: &Fleet) -> Vec<(PathFrom, Vec<VantageIx>)> {
     groups.chain(providers).filter(|(_, near)| near.len() >= usize::from(NEAR_MIN)).collect()
 }
 
-/// What is found and what is suspected now, and when time alone would change it. `regions` are the verdicts that stand.
+/// Returns confirmed and suspected path failures, and the next time at which they could change without new input.
+/// `regions` are the current verdicts.
 pub(super) fn judge(
     fleet: &Fleet,
     benches: &[Bench<'_>],
@@ -69,21 +70,22 @@ pub(super) fn judge(
                 if crowd.is_unheard(fleet.provider_of(to)) {
                     continue;
                 }
-                // Probers find a place that comes back well one after the other: only what was well for all can be lost. While
-                // it is suspected it may well be Unknown for all.
+                // Probers notice a recovering region one after another, so a path can only fail to a region that was
+                // healthy for all. While the path is suspected, the region's verdict may be Unknown.
                 let ripe = if known.is_some() { Some(since) } else { ripe(fleet, before, to) };
                 let Some(ripe) = ripe else { continue };
                 if ripe > now {
                     wake = wake.into_iter().chain(Some(ripe)).min();
                     continue;
                 }
-                // Who has fallen silent elsewhere saw it well before it was lost. News of them wake by themselves.
+                // Probers elsewhere may have gone silent, leaving only old healthy reports. Their next reports trigger
+                // a cycle.
                 if !count.is_confirmed() {
                     suspected.push(SuspectedPath { from, to, since });
                     continue;
                 }
             }
-            // Over after the slow way up, as a place is Healthy again.
+            // It ends after the same recovery delay as a region's verdict.
             let due = path.well_since.map(|since| since + fleet.rules.up_after);
             if due.is_some_and(|due| due <= now) {
                 continue;
@@ -95,9 +97,12 @@ pub(super) fn judge(
     (found, suspected, wake)
 }
 
-/// From when on a path to the region may begin to fail: when it has been well for as long as the slow way up takes. None: it
-/// was not called well. At once where it is Degraded by the edges' word alone: to the probers nothing has changed by that; and where
-/// it is Unknown and no outage came before: so many stand near these clients that no quorum is left.
+/// The earliest time at which a path to the region may fail: normally once the region has been healthy for
+/// `Rules::up_after`, and `None` if it was not healthy.
+///
+/// There is no delay if only passive checks made it Degraded, since nothing changed for the probers. There is also none
+/// if it is Unknown without a preceding outage, which happens when so many probers are near these clients that no
+/// quorum remains.
 fn ripe(fleet: &Fleet, before: &State, region: RegionIx) -> Option<Mono> {
     let (health, since) = before.regions.get(region.at()).copied()?;
     let blamed = |b: &&Blame| b.region == region && b.health == Health::Degraded;
@@ -114,7 +119,7 @@ fn ripe(fleet: &Fleet, before: &State, region: RegionIx) -> Option<Mono> {
 /// The votes of both sides on one region.
 #[derive(Debug, Default)]
 struct Count {
-    /// Of that side, fit or not.
+    /// Probers on that side, eligible or not.
     near_all: u16,
     near: u16,
     failing: u16,
@@ -123,7 +128,7 @@ struct Count {
     far: u16,
     well: u16,
     well_providers: u16,
-    /// Of those elsewhere, who have spoken since it was suspected.
+    /// Probers elsewhere that have reported since the suspicion began.
     heard: u16,
     heard_well: u16,
     heard_well_providers: u16,
@@ -134,7 +139,7 @@ fn two_thirds(n: u16, of: u16) -> bool {
 }
 
 impl Count {
-    /// `from`: since when words count as spoken after it began to be suspected.
+    /// Reports that arrived at or after `from` count as confirmation.
     fn of(bench: &Bench<'_>, sights: &Sights, region: usize, (near, from): (&[VantageIx], Mono)) -> Self {
         let mut c = Self::default();
         let (mut last, mut last_heard): (Option<ProviderIx>, Option<ProviderIx>) = (None, None);
@@ -151,7 +156,7 @@ impl Count {
                 c.far_all += 1;
                 c.far += u16::from(fit);
                 c.well += u16::from(well);
-                // members stand in order of their providers
+                // Members are sorted by provider.
                 if well && last != Some(member.provider) {
                     (last, c.well_providers) = (Some(member.provider), c.well_providers + 1);
                 }
@@ -167,14 +172,15 @@ impl Count {
         c
     }
 
-    /// Whether the electorate's rule holds elsewhere by the words alone that were spoken since it is suspected.
+    /// Whether the reports from elsewhere since the suspicion began form a healthy quorum on their own.
     fn is_confirmed(&self) -> bool {
         let enough = self.heard > 0 && self.heard * 2 >= self.far_all;
         enough && two_thirds(self.heard_well, self.heard) && self.heard_well_providers >= 2
     }
 
-    /// INVARIANT: a path fails only by two probers and two thirds of that side, half of it fit, against the electorate's
-    /// rule elsewhere, and never beside a Down of the region (`tests/paths.rs`, `a_path_fails_only_by_its_rule`).
+    /// INVARIANT: a path fails only if half of that side is eligible, at least two probers and two thirds of the side
+    /// see the failure, a quorum elsewhere sees the region healthy, and the region is not Down (`tests/paths.rs`,
+    /// `path_failure_requires_all_conditions`).
     fn step(
         &self,
         stood: Option<PathFailure>,
@@ -191,7 +197,7 @@ impl Count {
             Some(stood) if heard && two_thirds(self.near_well, self.near) => {
                 (stood.since, Some(stood.well_since.unwrap_or(now)))
             }
-            // Still failing, or nobody can tell: it holds.
+            // Still failing, or no quorum: the failure continues.
             Some(stood) => (stood.since, None),
         };
         let Self { near, failing, well, far: elsewhere, .. } = *self;

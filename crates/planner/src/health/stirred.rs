@@ -1,6 +1,8 @@
-//! Which endpoints a judgement has to look at. Nearly all were well and are seen so again: they are only counted.
+//! Selects the endpoints that a health evaluation must examine. Almost all were healthy and still are, so they are only
+//! counted.
 //!
-//! INVARIANT: a look at these alone finds what a look at all finds. Every judgement of a build with debug assertions takes both.
+//! INVARIANT: examining only these gives the same result as examining all. Builds with debug assertions do both on
+//! every evaluation and compare.
 
 use super::Seen;
 use super::electorate::Count;
@@ -8,12 +10,12 @@ use super::memory::{Census, Step, enough};
 use super::traffic::EdgeWord;
 use tidegate_domain::{Fleet, Health, Mono, State};
 
-/// The endpoints whose verdict may change, and the others by region.
+/// The endpoints whose verdict may change, and counts of the others by region.
 #[derive(Debug)]
 pub(super) struct Stirred {
-    /// By rising index.
+    /// Sorted by index.
     pub(super) endpoints: Vec<usize>,
-    /// By region: those that stay Healthy, whatever becomes of the others.
+    /// By region: the endpoints that stay Healthy whatever happens to the others.
     pub(super) calm: Vec<Census>,
 }
 
@@ -23,7 +25,7 @@ impl Stirred {
         Self::but(fleet, counts, |_| false)
     }
 
-    /// `counts` and `edges` are by endpoint.
+    /// `counts` and `edges` are indexed by endpoint.
     pub(super) fn of(fleet: &Fleet, counts: &[Count], edges: &[EdgeWord], before: &State, now: Mono) -> Self {
         let well = Step { health: Health::Healthy, well_since: None, wake: None };
         let is_calm = |i: usize| {
@@ -33,7 +35,7 @@ impl Stirred {
         let own = Self::but(fleet, counts, is_calm);
         let mut stirred = vec![0; fleet.regions.len()];
         own.endpoints.iter().for_each(|i| stirred[fleet.endpoints[*i].region.at()] += 1);
-        // A region that falls takes its calm endpoints along, and may take its provider's.
+        // A region that goes Down takes its healthy endpoints with it, and possibly those of its whole provider.
         let mut shaken = vec![false; fleet.providers.len()];
         for ((region, calm), stirred) in fleet.regions.iter().zip(&own.calm).zip(stirred) {
             shaken[region.provider.at()] |= enough(stirred, stirred + calm.all);

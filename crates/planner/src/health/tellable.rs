@@ -1,21 +1,19 @@
-//! Which losses a fleet can tell at all, by its configured vantages.
-//!
-//! Owns the answer for `config check`. Judges nothing that happens.
+//! Determines which outages the configured vantages are able to detect. Used by `config check`.
 
 use super::electorate::assigned;
 use tidegate_domain::{Fleet, ProviderIx, RegionIx};
 
-/// Per provider and per region: whether its loss, with every vantage placed there, could be told by the electorate's
-/// rule; and in words how, or what is missing. Places without endpoints are tellable: nothing there can be missed.
+/// For each provider and region: whether a quorum could detect its loss together with all vantages in it, and a message
+/// that says how or what is missing. Locations without endpoints count as detectable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tellable {
-    /// By provider index.
+    /// Indexed by provider.
     pub providers: Vec<(ProviderIx, bool, String)>,
-    /// By region index.
+    /// Indexed by region.
     pub regions: Vec<(RegionIx, bool, String)>,
 }
 
-/// Asks the electorate's rule about the loss of every provider and region of `fleet`.
+/// Checks the loss of every provider and region of `fleet` against the quorum rule.
 #[must_use]
 pub fn tellable(fleet: &Fleet) -> Tellable {
     let bears = |r: &RegionIx| fleet.endpoints.iter().any(|e| e.region == *r);
@@ -28,7 +26,7 @@ pub fn tellable(fleet: &Fleet) -> Tellable {
         let mut answers: Vec<(bool, String)> =
             own.iter().map(|r| answer(fleet, *r, |v| fleet.provider_of(v) != p)).collect();
         let good = answers.iter().filter(|a| a.0).count();
-        // The weakest region that the verdict needs speaks for the provider.
+        // Report the weakest of the regions that a provider verdict needs.
         answers.sort_by_key(|a| !a.0);
         let (_, words) = answers.swap_remove(own.len().min(2) - 1);
         (p, good >= own.len().min(2), words)
@@ -46,9 +44,9 @@ pub fn tellable(fleet: &Fleet) -> Tellable {
     }
 }
 
-const NO_ENDPOINTS: &str = "no endpoint stands there";
+const NO_ENDPOINTS: &str = "it has no endpoints";
 
-/// Whether the vantages of `region` that stand `outside` can make a verdict when all of them are fit.
+/// Whether the vantages of `region` that are `outside` can form a quorum when all of them are eligible.
 fn answer(fleet: &Fleet, region: RegionIx, outside: impl Fn(RegionIx) -> bool) -> (bool, String) {
     let places = assigned(fleet, region).into_iter().map(|v| fleet.vantages[v.at()].region).filter(|v| outside(*v));
     let providers: Vec<ProviderIx> = places.map(|v| fleet.provider_of(v)).collect();
@@ -59,10 +57,10 @@ fn answer(fleet: &Fleet, region: RegionIx, outside: impl Fn(RegionIx) -> bool) -
     distinct.sort_unstable();
     distinct.dedup();
     match distinct.len() {
-        0 => (false, "no vantage stands outside: place two there, in two providers".to_owned()),
+        0 => (false, "no vantage is outside it: add two, in two other providers".to_owned()),
         1 => {
             let name = &fleet.providers[distinct[0].at()].name;
-            let who = if all == 1 { "the one vantage outside stands" } else { "all vantages outside stand" };
+            let who = if all == 1 { "the only vantage outside is" } else { "all vantages outside are" };
             (false, format!("{who} in {name}: place one in another provider"))
         }
         n => {

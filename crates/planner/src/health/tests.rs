@@ -1,4 +1,4 @@
-//! Unit tests of the room's parts; the rule as a whole is held by `tests/electorate.rs`.
+//! Unit tests of the health module's parts. The quorum rule as a whole is tested in `tests/quorum.rs`.
 
 use super::electorate::Finding;
 use super::memory::{Census, PRESUMED_WELL, provider_health, step};
@@ -59,7 +59,7 @@ fn few_voices_make_nothing_healthy_that_was_never_judged() {
         assert_eq!(thin.health, Health::Unknown);
         was = EndpointHealth { health: thin.health, since: at(0), well_since: thin.well_since };
     }
-    // the first word of a quorum still counts at once
+    // The first quorum still takes effect immediately.
     assert_eq!(step(&was, Finding::Well, at(1_500), UP_AFTER).health, Health::Healthy);
     assert_eq!(step(&was, Finding::Slow, at(1_500), UP_AFTER).health, Health::Degraded);
 }
@@ -89,7 +89,7 @@ fn a_region_falls_over_two_services() {
         (vec![(0, Down), (0, Unknown)], Unknown),
         (vec![(0, Down), (0, Degraded)], Degraded),
         (vec![(0, Down), (0, Down), (0, Down), (0, Healthy), (0, Healthy)], Down),
-        // Service 0 is broken there; the region is not, for service 1 is well.
+        // Service 0 is broken there, but the region is not, because service 1 is healthy.
         (vec![(0, Down), (0, Down), (0, Down), (1, Healthy), (1, Healthy)], Healthy),
         (vec![(0, Down), (0, Down), (0, Down), (1, Down), (1, Healthy)], Down),
         (vec![(0, Unknown), (0, Unknown), (0, Healthy)], Unknown),

@@ -1,6 +1,7 @@
-//! What the edges' own requests say of a service in a region, whatever its health path answers.
+//! Passive health checks: evaluates a service in a region from the edges' real requests, regardless of its health
+//! check.
 //!
-//! Owns that rule (decisions 0049, 0061) and its memory. Refuses verdicts on regions and providers: the edges speak of one service.
+//! A passive failure concerns one service and never produces a verdict on a region or provider.
 
 use super::electorate::{Count, Finding};
 use super::followed;
@@ -10,21 +11,21 @@ use tidegate_domain::{
     State, Traffic, View,
 };
 
-/// One edge's word alone moves nothing.
+/// A single edge's report never moves traffic.
 const EDGES_MIN: u32 = 2;
-/// So many requests must have failed: a few failures among few requests are noise.
+/// Minimum number of failed requests. A few failures among few requests are noise.
 pub(crate) const ERRORS_MIN: u64 = 5;
-/// A place that lost its requests cannot be seen well by them: it is tried again after so long.
+/// A region without traffic cannot be seen to recover, so it is retried after this long.
 const HOLD: Millis = Millis(60_000);
-/// Each relapse doubles that, so many times at most.
+/// Each relapse doubles [`HOLD`], at most this many times.
 const RELAPSES_MAX: u8 = 5;
 
-/// What all edges together measured of each place, without the endpoints below.
+/// Statistics from all edges by service and region, excluding endpoints that have their own rows.
 pub(super) type Sums = BTreeMap<(ServiceIx, RegionIx), Sum>;
-/// What they measured of single endpoints.
+/// Statistics from all edges for individual endpoints.
 pub(super) type EndpointSums = BTreeMap<EndpointIx, Sum>;
 
-/// What all edges together measured of one place, or of one endpoint.
+/// Statistics from all edges for one service in one region, or for one endpoint.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Sum {
     pub(super) edges: u32,
@@ -37,13 +38,14 @@ pub(super) struct Sum {
     slow_requests: u64,
     slow_took: u64,
     slow_usual: u64,
-    /// Some group's edges, most of them, see hardly anything fail, and that is no chance: then what fails is no fault of the place.
+    /// Most edges of some group see significantly fewer errors than the rest, so the region is not the cause of the
+    /// errors.
     spared: bool,
-    /// Some group's edges, most of them, see it well and quick: then it is not slow either.
+    /// Most edges of some group see it healthy and fast, so it is not slow either.
     contradicted: bool,
 }
 
-/// What a place or an endpoint is accused of, and by how many edges.
+/// The problem that edges report for a region or endpoint, and how many report it.
 pub(super) struct Accusation {
     health: Health,
     against: u32,
@@ -51,7 +53,7 @@ pub(super) struct Accusation {
 }
 
 impl Accusation {
-    /// What the accused is blamed for from now on, by what stood; none: that stays as it was.
+    /// Merges this report with the previous failure. Returns `None` if the previous one stays unchanged.
     pub(super) fn renew(
         &self,
         stood: Option<&Blame>,
@@ -60,7 +62,7 @@ impl Accusation {
         now: Mono,
     ) -> Option<Blame> {
         let mut stood = stood.copied();
-        // What is Down for its failures does not stay so for being slow.
+        // Slowness does not extend a Down that was caused by errors.
         if let Some(b) = stood.as_mut().filter(|b| self.slowness.is_some() && b.health == Health::Down) {
             if now < b.seen + hold(b) {
                 return None;
@@ -68,7 +70,7 @@ impl Accusation {
             b.health = Health::Healthy;
         }
         let (since, relapses, health) = match stood {
-            // what was worse stays so until it is over
+            // Keep the worse status until it expires.
             Some(b) if b.health == Health::Down => (b.since, b.relapses, Health::Down),
             Some(b) if b.health == Health::Degraded && self.health == Health::Degraded => {
                 (b.since, b.relapses, self.health)
@@ -82,8 +84,8 @@ impl Accusation {
     }
 }
 
-/// A blame as it stands now: over once it has not been seen for its time, forgotten after twice that. `wake` is told when time
-/// alone changes it next.
+/// Ages a failure: it ends when it has not been seen for its hold time, and is dropped after twice that. Lowers `wake`
+/// to the time of the next change.
 pub(super) fn faded(b: Blame, now: Mono, wake: &mut Option<Mono>) -> Option<Blame> {
     let hold = hold(&b);
     let (over, forgotten) = (b.seen + hold, b.seen + Millis(2 * hold.0));
@@ -110,8 +112,8 @@ impl Sum {
         let erring = t.erring.saturating_add(t.failing);
         self.contradicted |= t.edges > 0 && !most(erring.saturating_add(t.slow), t.edges);
     }
-    /// Holds one group's edges, who are in this sum, against all others: a few requests go well by chance too, and among many
-    /// groups always somewhere.
+    /// Compares one group's edges, which are included in this sum, with all the others. The difference must be
+    /// significant, because among many groups a few requests will always succeed somewhere by chance.
     fn hear(&mut self, t: &Traffic) {
         let others = (self.issued.saturating_sub(t.issued), self.errors.saturating_sub(t.errors));
         let well = !most(t.erring.saturating_add(t.failing), t.edges);
@@ -120,11 +122,12 @@ impl Sum {
     pub(super) fn rate(&self) -> Bps {
         Traffic::rate(self.issued, self.errors)
     }
-    /// Its requests get through, all in all: it errs, at the worst, and does not fail.
+    /// Whether most requests succeed overall, so that it is at worst degraded.
     fn gets_through(&self) -> bool {
         self.edges >= EDGES_MIN && self.rate() < Traffic::FAILING && !self.admits_down()
     }
-    /// Of the edges that sent enough there, not most get answers now: they see failures, ejected it, or none did send.
+    /// Whether the edges do not contradict a Down: at most half of those that sent enough requests are currently
+    /// succeeding. The rest see failures or have ejected it, or there were no requests.
     pub(super) fn admits_down(&self) -> bool {
         !most(self.answered, self.edges)
     }
@@ -132,11 +135,11 @@ impl Sum {
     pub(super) fn is_slow(&self) -> bool {
         most(self.slow, self.edges)
     }
-    /// Whether it can be left for: by what fails, and where the question is of time, by that too.
+    /// Whether it is healthy enough to take over traffic, by error rate and, if `in_time`, also by latency.
     pub(super) fn is_well(&self, in_time: bool) -> bool {
         self.edges > 0 && self.rate() < Traffic::ERRING && !(in_time && self.is_slow())
     }
-    /// What it amounts to by itself. Slowness makes nothing Down.
+    /// The problem that these statistics show on their own, if any. Slowness never makes anything Down.
     pub(super) fn against(&self) -> Option<Accusation> {
         let enough = self.errors >= ERRORS_MIN;
         let all = self.erring.saturating_add(self.failing);
@@ -160,12 +163,12 @@ impl Sum {
     }
 }
 
-/// How long a blame stands after the edges found it so last.
+/// How long a failure stays active after edges last observed it.
 pub(super) fn hold(b: &Blame) -> Millis {
     Millis(HOLD.0 << b.relapses.min(RELAPSES_MAX))
 }
 
-/// When a blame is over, if the edges do not find it so again.
+/// When a failure ends, unless edges observe it again.
 pub(crate) fn ends(b: &Blame) -> Mono {
     b.seen + hold(b)
 }
@@ -174,8 +177,8 @@ fn most(n: u32, of: u32) -> bool {
     u64::from(n) * 2 > u64::from(of)
 }
 
-/// What the edges measured, of places and of single endpoints. Who does not get there knows nothing of the place: the path to
-/// it is found failing already, or is suspected.
+/// Aggregates edge statistics by region and by endpoint. Skips groups with a failed or suspected path to the region,
+/// since their errors say nothing about the region itself.
 pub(super) fn measured(view: &View, before: &State) -> (Sums, EndpointSums) {
     let lost = |t: &Traffic| {
         let here = (PathFrom::Group(t.group), t.region);
@@ -187,7 +190,7 @@ pub(super) fn measured(view: &View, before: &State) -> (Sums, EndpointSums) {
     (summed(places.filter(|(_, t)| !lost(t))), summed(endpoints.filter(|(_, t)| !lost(t))))
 }
 
-/// Of each, what all groups measured, and whether one of them speaks for it.
+/// Sums all groups for each key, and notes whether any group contradicts the rest.
 fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a Traffic)> + Clone) -> BTreeMap<K, Sum> {
     let mut sums: BTreeMap<K, Sum> = BTreeMap::new();
     rows.clone().for_each(|(of, t)| sums.entry(of).or_default().add(t));
@@ -199,10 +202,10 @@ fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a Traffic)> + Clone) -> B
     sums
 }
 
-/// Who is blamed now, and when time alone would change it.
+/// Returns the current passive failures, and the next time at which they could change without new input.
 ///
-/// INVARIANT: nobody is blamed anew but by two edges and most of those that sent enough, where no client group sees it well far
-/// beyond chance, and beside a sibling region that serves well (`tests/traffic.rs`, `blame_needs_its_rule`).
+/// INVARIANT: a new failure needs at least two edges and most of those that sent enough requests, no client group with
+/// significantly better results, and a healthy sibling region (`tests/traffic.rs`, `passive_failure_requires_all_conditions`).
 pub(super) fn judge(
     fleet: &Fleet,
     sums: &Sums,
@@ -213,7 +216,7 @@ pub(super) fn judge(
     let (received, before) = (&before.received, &before.blamed);
     let mut found: BTreeMap<(ServiceIx, RegionIx), Blame> =
         before.iter().map(|b| ((b.service, b.region), *b)).collect();
-    // What the probers see failing they will also see well again: there the edges need not wait for a trial.
+    // If probers see it failing, they will see it recover too, so it need not wait out the hold time.
     let through = |place: &(ServiceIx, RegionIx)| sums.get(place).is_some_and(Sum::gets_through);
     found.retain(|place, _| !is_seen_down(fleet, counts, *place, through(place)));
     for ((service, region), sum) in sums {
@@ -230,7 +233,8 @@ pub(super) fn judge(
             found.insert(key, blame);
         }
     }
-    // Where the requests err wherever they go, the place that was left is no worse than others: its share may come back.
+    // If the requests fail wherever they go, the original region is no worse than the others and may get its share
+    // back.
     for b in found.values_mut().filter(|b| b.health == Health::Degraded) {
         if followed.iter().any(|f| (f.service, f.from) == (b.service, b.region)) {
             b.health = Health::Healthy;
@@ -241,8 +245,8 @@ pub(super) fn judge(
     (kept, wake)
 }
 
-/// Whether a quorum of probers finds every endpoint of the service there failing; where the edges get through, beyond doubt. With
-/// two clouds gone there may be such a quorum outside the provider alone.
+/// Whether a quorum of probers sees every endpoint of the service in the region failing. If requests are getting
+/// through, the vote must be strong. With two clouds down, only the voters outside the provider may form such a quorum.
 fn is_seen_down(fleet: &Fleet, counts: &[Count], (service, region): (ServiceIx, RegionIx), through: bool) -> bool {
     let all = fleet.endpoints.iter().zip(counts);
     let mut own = all.filter(|(e, c)| (e.service, e.region) == (service, region) && !c.idle).peekable();
@@ -253,8 +257,9 @@ fn is_seen_down(fleet: &Fleet, counts: &[Count], (service, region): (ServiceIx, 
         })
 }
 
-/// Whether the service is well somewhere else: measured so by the edges; where they measured nothing else, seen so by the
-/// probers, and not blamed; `in_time`: and not slow. Where all that is measured errs, the fault is the service's, or the requests', and follows them.
+/// Whether the service is healthy in another region according to the edges (and not slow, if `in_time`). If they
+/// measured no other region, one that probers see healthy and that has no passive failure counts. If every measured
+/// region has errors, the service or its requests are the cause, and moving would not help.
 fn has_well_sibling(
     fleet: &Fleet,
     counts: &[Count],
@@ -275,28 +280,29 @@ fn has_well_sibling(
     fleet.endpoints.iter().zip(counts).any(seen_well)
 }
 
-/// What the edges say of one endpoint, or of its service where it stands.
+/// The passive health check signal for one endpoint, or for its service and region.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EdgeWord {
-    /// What it is blamed for; Healthy where it was and is over. None: nothing is remembered.
+    /// The status of its passive failure: Healthy if one has ended, `None` if none is stored.
     pub(super) blamed: Option<Health>,
-    /// It alone is or was, and not its place.
+    /// The failure concerns only this endpoint, not its region.
     pub(super) alone: bool,
-    /// Their requests get through: it errs, at the worst.
+    /// Requests are getting through, so it is at worst degraded.
     through: bool,
-    /// They do not speak against a Down.
+    /// The edges do not contradict a Down.
     pub(super) admits_down: bool,
 }
 
 impl EdgeWord {
     const NONE: Self = Self { blamed: None, alone: false, through: false, admits_down: true };
-    /// The same word where its Down would be part of a mass loss: it errs, and is left by steps. None: nothing changes.
+    /// Lowers Down to Degraded, for when it would be part of a mass failure, so that traffic leaves in steps. Returns
+    /// `None` if nothing changes.
     pub(super) fn eased(self) -> Option<Self> {
         (self.blamed == Some(Health::Down)).then_some(Self { blamed: Some(Health::Degraded), through: true, ..self })
     }
 }
 
-/// By endpoint.
+/// The signal for each endpoint, by index.
 pub(super) fn by_endpoint(
     fleet: &Fleet,
     (blamed, outliers): (&[Blame], &[Outlier]),
@@ -324,7 +330,7 @@ pub(super) fn by_endpoint(
     }
     for Outlier { endpoint, blame } in outliers {
         let Some(word) = words.get_mut(endpoint.at()) else { continue };
-        // What the place is blamed for holds for all that stand there.
+        // A region's failure applies to all of its endpoints.
         if !matches!(word.blamed, Some(Health::Degraded | Health::Down)) {
             (word.blamed, word.alone) = (Some(blame.health), true);
         }
@@ -332,9 +338,9 @@ pub(super) fn by_endpoint(
     words
 }
 
-/// The worse of what a quorum finds and what the edges blame it for. Their Down is never beyond doubt: a mass action takes
-/// the probers too. Where some requests fail by chance and most get through, so do the probers' votes: a place that errs by a
-/// third would else be Down and Unknown in turns.
+/// The worse of the vote outcome and the passive signal. A passive Down is never strong, because a mass failure also
+/// needs the probers. When some requests fail at random and most succeed, the probers' votes are random too and are
+/// treated as Slow; otherwise a region with one third errors would flap between Down and Unknown.
 pub(super) fn worse(finding: Finding, edges: EdgeWord) -> Finding {
     match (edges.blamed, finding) {
         (Some(Health::Degraded), Finding::Down { strong: false } | Finding::Open) if edges.through => Finding::Slow,

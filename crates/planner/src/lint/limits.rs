@@ -1,4 +1,4 @@
-//! I8 and the order of shedding: every region's load added up anew.
+//! Checks region limits (I8) and the order of shedding, by summing every region's load independently of the planner.
 
 use super::{Lint, Rule, pods, shed};
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ pub(super) fn check(lint: &mut Lint) {
             load[w.region.at()] += here;
             own[lint.backends.of_class(s.class) * n + w.region.at()] += here;
             excused[w.region.at()] |= excuse && here > 0;
-            // every shed split leaves up to three basis points of its own demand unused there
+            // Every shed split leaves up to three basis points of its own demand unused there.
             slack[w.region.at()] += if shed(s) > 0 { demand[i] * 30_000 } else { 0 };
         }
     }
@@ -33,7 +33,7 @@ pub(super) fn check(lint: &mut Lint) {
         limit[r] * u128::from(site.total - site.down) / u128::from(site.total.max(1))
     };
     let before = std::cell::LazyCell::new(|| own_before(lint, &demand));
-    // what stood there may stay while endpoints that answer again are still proving it
+    // Existing load may stay while endpoints that respond again are still in their recovery delay.
     let keeps = |service: usize, r: usize| {
         let site = lint.sites[service * n + r];
         let living = site.total - site.down + site.answering;
@@ -48,7 +48,7 @@ pub(super) fn check(lint: &mut Lint) {
     let over: Vec<usize> = (0..n).filter(|r| is_over[*r] && !excused[*r]).collect();
     let movable = std::cell::LazyCell::new(|| Movable::of(lint, &demand));
     let mut unfair = Vec::new();
-    // a paced step of this very cycle may have freed the room after the safety tier had passed
+    // A paced step in this same cycle may have freed the headroom after the safety tier ran.
     let unpaced = lint.moves.values().all(|m| m.kind == tidegate_domain::MoveKind::Safety);
     if over.is_empty() && !lint.paused {
         for (i, s) in lint.plan.splits.iter().enumerate() {
@@ -73,12 +73,12 @@ pub(super) fn check(lint: &mut Lint) {
         lint.blame(Rule::Limit, None, Some(RegionIx::from(r)), "carries more than its limit");
     }
     for (i, r, lower) in unfair {
-        let what = if lower { "is shed while a lower class stays" } else { "is shed beside room" };
+        let what = if lower { "is shed while a lower-priority class is served" } else { "is shed although there is headroom" };
         lint.blame(Rule::ShedOrder, Some(&lint.plan.splits[i]), Some(RegionIx::from(r)), what);
     }
 }
 
-/// What each service put on each region by the standing plan, at today's demand and with a basis point of rounding.
+/// Each service's load on each region under the active plan, at current demand and with one basis point for rounding.
 fn own_before(lint: &Lint, demand: &[u128]) -> Vec<u128> {
     let n = lint.fleet.regions.len();
     let mut own = vec![0_u128; lint.sites.len()];
@@ -109,7 +109,7 @@ pub(super) fn demands(lint: &Lint) -> Vec<u128> {
     demand
 }
 
-/// Whether the split could be served there in this very step.
+/// Whether the split could be served from the region right now.
 fn open(lint: &Lint, s: &ClassSplit, r: RegionIx) -> bool {
     let site = lint.site(s.class, r);
     let living = site.total - site.down;
@@ -140,7 +140,7 @@ impl Movable {
         Self(sums)
     }
 
-    /// What lower classes put on a region: all services, and the split's own.
+    /// The load of lower-priority classes on a region: from all services, and from the split's own.
     fn below(&self, lint: &Lint, s: &ClassSplit, r: usize) -> (u128, u128) {
         let class = &lint.fleet.classes[s.class.at()];
         let Some(next) = class.priority.checked_add(1) else { return (0, 0) };

@@ -1,9 +1,10 @@
-//! I9, I10, I13, I16, E1, E2: what changed against the plan before, whether it was named, and whether it was allowed now.
+//! Checks each change from the previous plan: that it is reported as a move, and that it is allowed now (I9, I10, I13,
+//! I16, E1, E2).
 
 use super::{Lint, Rule, demand_share, shed};
 use tidegate_domain::{Basis, Bps, ClassSplit, Move, MoveKind, RegionIx};
 
-/// Rounding of shares into basis points of demand, per split.
+/// Tolerance per split for rounding shares to basis points of demand.
 const ROUNDING: u32 = 40;
 
 pub(super) fn check(lint: &mut Lint) {
@@ -15,7 +16,7 @@ pub(super) fn check(lint: &mut Lint) {
             continue;
         }
         let Some(m) = lint.moves.get(&(s.class, s.group)).copied() else {
-            lint.blame(Rule::Unexplained, Some(s), None, "changed without a move on record");
+            lint.blame(Rule::Unexplained, Some(s), None, "changed without a reported move");
             continue;
         };
         match m.kind {
@@ -24,7 +25,7 @@ pub(super) fn check(lint: &mut Lint) {
                     Rule::Unexplained,
                     Some(s),
                     None,
-                    "a safety move without anything Down, shed or over a limit that concerns it",
+                    "a safety move although nothing that affects it is Down, shed or over a limit",
                 );
             }
             MoveKind::Safety => {}
@@ -38,7 +39,7 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     let (now, wall, intents) = (input.now, input.view.wall, &input.view.intents);
     let regions = || (0..lint.fleet.regions.len()).map(RegionIx::from);
     let shifted: u32 = regions().map(|r| demand_share(Some(s), r).saturating_sub(demand_share(Some(old), r))).sum();
-    // the shed part may be rounded; without shedding the cap is exact
+    // The shed share may be rounded. Without shedding, the cap is exact.
     let slack = if shed(s) + shed(old) > 0 { ROUNDING } else { 0 };
     let moved = input.state.moved.get(s.class.at()).copied().flatten();
     let mut faults = Vec::new();
@@ -51,14 +52,14 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     let changed = |r: &RegionIx| demand_share(Some(s), *r).abs_diff(demand_share(Some(old), *r)) > slack;
     for r in regions().filter(|r| lint.frozen[lint.fleet.provider_of(*r).at()] && changed(r)) {
         let name = &lint.fleet.regions[r.at()].name;
-        faults.push((Rule::Api, format!("changes {name}, whose provider's API is in trouble")));
+        faults.push((Rule::Api, format!("changes {name}, whose provider's API is impaired")));
     }
     let ramping =
         input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (s.class, s.group, MoveKind::Economic));
     if m.kind == MoveKind::Economic {
         faults.extend(unproven(lint, s, old).map(|what| (Rule::Evidence, what.to_owned())));
         if !ramping && moved.is_some_and(|t| t + rules.min_residency > now) {
-            faults.push((Rule::Residency, "an economic move within minimum residency".to_owned()));
+            faults.push((Rule::Residency, "an economic move within the dwell time".to_owned()));
         }
         if !intents.automation.economic.is_on(wall) {
             faults.push((Rule::Frozen, "an economic move while automation is off for it".to_owned()));
@@ -68,19 +69,19 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
         faults.push((Rule::Frozen, "a paced move in a freeze window".to_owned()));
     }
     if intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|u| u > wall) {
-        faults.push((Rule::Frozen, "a step of a ramp that a person holds".to_owned()));
+        faults.push((Rule::Frozen, "a step of a ramp that an operator paused or aborted".to_owned()));
     }
     let places = regions().filter(|r| lint.is_place(s.class, *r)).count();
     let keep = usize::from(rules.min_regions_on).min(places).min(old.weights.len());
     if s.weights.len() < keep {
-        faults.push((Rule::Assertion, format!("{} regions stay on, {keep} must", s.weights.len())));
+        faults.push((Rule::Assertion, format!("leaves {} serving regions, but {keep} are required", s.weights.len())));
     }
     for (rule, what) in faults {
         lint.blame(rule, Some(s), None, &what);
     }
 }
 
-/// What an economic move of a weighed class lacks.
+/// The reason an economic move of a cost-managed class is unjustified, if any.
 fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static str> {
     let view = &lint.input.view;
     if !lint.fleet.is_weighed(s.class) {
@@ -88,7 +89,7 @@ fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static st
     }
     let ruling = view.weighed.ruling(s.class, s.group).filter(|r| r.stay.is_none());
     let Some((ruling, e)) = ruling.and_then(|r| Some((r, r.evidence?))) else {
-        return Some("an economic move that was not ruled");
+        return Some("an economic move without a cost decision");
     };
     let (enough, regretted) = match e.basis {
         Basis::Advice => (e.has >= e.cost.part(115, 100), e.regret >= e.cost.part(45, 100)),
@@ -102,16 +103,18 @@ fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static st
         (ruling.until <= view.wall, "an economic move on stale figures"),
         (!enough, "an economic move whose evidence does not cover its cost"),
         (!regretted, "an economic move without past regret"),
-        (s.weights.iter().any(|w| beyond(w.region)), "an economic move beyond what was ruled"),
+        (s.weights.iter().any(|w| beyond(w.region)), "an economic move beyond the goal of its cost decision"),
     ];
     faults.into_iter().find(|(is, _)| *is).map(|(_, what)| what)
 }
 
-/// By split: whether anything asks the safety tier to move it. A place of its own is Down, not reached from there or no longer lawful, it was or
-/// is shed, or its region is over its limit; or it shares a region with a split that moved for such a cause: one makes
-/// room for the other. So it is beside a class that has lost everything or is only coming back: where that one's weights
-/// stay, limits and rooms are not what they seem. Where the service is held, Down is no cause; where the switch is off,
-/// only what the law asks is.
+/// By split: whether the safety tier has a cause to move it.
+///
+/// Direct causes: one of its regions is Down, unreachable, no longer permitted or over its limit, or the split was or
+/// is shed. A split also has a cause if it shares a region with one that moved for a cause, since one frees headroom
+/// for the other. The same applies next to a class that is all-down or recovering, whose held weights distort limits
+/// and headroom. Down is no cause during a mass-failure hold, and only residency is a cause while safety moves are
+/// paused.
 fn safety_causes(lint: &Lint) -> Vec<bool> {
     let over = over_before(lint);
     let n = lint.fleet.regions.len();
@@ -131,7 +134,7 @@ fn safety_causes(lint: &Lint) -> Vec<bool> {
                 stands(s).filter(|r| *r < n).for_each(|r| stirred[r] = true);
             }
         }
-        // a region is stirred only by a split with a cause, and whoever moves there then has one
+        // Only a split with a cause marks a region, and every split that moves there then has a cause too.
         if stirred == before {
             return causes;
         }
@@ -155,7 +158,8 @@ fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
         || old.weights.iter().any(|w| down(w.region) || lint.is_cut(s, w.region) || over[backend * n + w.region.at()])
 }
 
-/// By backend and region: what stood there is over the region's limit, or over what the service's living endpoints hold.
+/// By backend and region: the previous load exceeds the region's limit, or the capacity of the service's live
+/// endpoints.
 fn over_before(lint: &Lint) -> Vec<bool> {
     let f = lint.fleet;
     let n = f.regions.len();

@@ -3,8 +3,8 @@
 use super::{Lint, Rule};
 use tidegate_domain::{Health, PlacementIx, PoolIx, RegionIx};
 
-/// The load that the pods and listed endpoints of `backend` can take in `region`; none if pods do not bound it.
-/// `proven`: count only those that probes find healthy, and that the plan keeps.
+/// The load that the pods and listed endpoints of `backend` can take in `region`, or `None` if pods do not limit it.
+/// With `proven`, counts only those that probes find healthy and that the plan keeps.
 pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bool) -> Option<u128> {
     let (fleet, placement) = (lint.fleet, lint.backends.placement(backend)?);
     let per_pod = fleet.kubernetes.placements[placement.at()].per_pod()?;
@@ -30,14 +30,14 @@ fn pools_in<'a>(lint: &Lint<'a>, placement: PlacementIx, region: RegionIx) -> im
     fleet.pools_of(placement).filter(move |pool| fleet.cluster_of(*pool).region == region)
 }
 
-/// The listed endpoints that serve beside a workload's pods in a region.
+/// The listed endpoints that serve alongside a workload's pods in a region.
 fn listed<'a>(lint: &Lint<'a>, placement: PlacementIx, region: RegionIx) -> impl Iterator<Item = usize> + use<'a> {
     let service = lint.backends.service(lint.backends.of_placement(placement));
     let all = lint.fleet.endpoints.iter().enumerate();
     all.filter(move |(_, e)| (e.service, e.region) == (service, region) && !e.is_discovered()).map(|(i, _)| i)
 }
 
-/// Checks every change of the wanted replicas. `loads` is by backend × region.
+/// Checks every change of the desired replicas. `loads` is indexed by backend × region.
 pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
     let (fleet, plan, input) = (lint.fleet, lint.plan, lint.input);
     let sorted = plan.replicas.windows(2).all(|pair| pair[0].pool < pair[1].pool);

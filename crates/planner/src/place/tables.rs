@@ -33,9 +33,10 @@ impl Ground<'_> {
     pub(super) fn lay_places(&mut self) {
         let f = self.q.fleet;
         self.places = vec![Place::EMPTY; self.backends.count() * self.regions];
-        // healthy, degraded, unknown endpoints per place, and those that are left alone; the rest of `total` is Down
+        // Healthy, degraded, unknown and ejected endpoints per location. The rest of `total` is Down.
         let mut seen = vec![[0_u32; 4]; self.places.len()];
-        // endpoints on their way up, but for those that only wait for their place: these may wait as long as it lies
+        // Locations with recovering endpoints, excluding those that only wait for their region, which may stay down
+        // indefinitely.
         let mut climbing = vec![false; self.places.len()];
         let fallen: Vec<bool> = (0..self.regions).map(|r| self.region_is_down(RegionIx::from(r))).collect();
         // Idle pools come last: they count only where there is nothing else.
@@ -95,7 +96,7 @@ impl Ground<'_> {
     fn lay_stands(&mut self, seen: Vec<[u32; 4]>, climbing: &[bool]) {
         let any_held = !self.safety_on || !self.doubted.is_empty();
         for (at, [healthy, degraded, unknown, alone]) in seen.into_iter().enumerate() {
-            // Its siblings carry on without it, if there are any: one may still be on its way up.
+            // Ejected endpoints count only if no sibling is alive; a sibling may still be recovering.
             let degraded = if healthy + degraded + unknown == 0 { alone } else { degraded };
             let service = self.backends.service(at / self.regions.max(1));
             let held = any_held && self.is_held(service);
@@ -129,7 +130,7 @@ impl Ground<'_> {
         }
     }
 
-    /// The verdict on an endpoint, its region's and its provider's Down and its eviction included.
+    /// The effective health of an endpoint, including a Down region or provider and eviction notices.
     pub(crate) fn health_of(&self, endpoint: EndpointIx) -> Health {
         let region = self.q.fleet.endpoints[endpoint.at()].region;
         if self.region_is_down(region) || self.q.view.weighed.is_evicted(endpoint) {
@@ -163,7 +164,7 @@ impl Ground<'_> {
         }
     }
 
-    /// Where nothing is changed but for safety, because the provider's own API is in trouble.
+    /// Freezes the locations of providers whose API is impaired, so that only safety moves change them.
     pub(super) fn lay_frozen(&mut self) {
         let n = self.regions.max(1);
         for trouble in &self.q.judged.apis {
@@ -173,13 +174,13 @@ impl Ground<'_> {
                 self.any_frozen = true;
             }
         }
-        // what is owed there stays owed
+        // Keep pending failbacks while a location is frozen.
         self.any_away |= self.any_frozen;
     }
 
-    /// Which Degraded places are left. By gray alone not more than half of a service's capacity goes: those that have been so for
-    /// longest first; the others keep what they have. Two things go beyond that where a sibling is well: the first place, whatever its
-    /// size, and all that fail most of what the edges ask of them.
+    /// Selects the Degraded locations to drain. Gray failure alone removes at most half of a service's capacity,
+    /// longest-degraded first; the others keep their traffic. If a sibling is healthy, there are two exceptions: the
+    /// first location regardless of its size, and any that fail most of their requests.
     pub(super) fn lay_gray(&mut self) {
         let f = self.q.fleet;
         let n = self.regions.max(1);
@@ -210,12 +211,12 @@ impl Ground<'_> {
             }
         }
     }
-    /// The edges see at least half of their requests to the service fail there, whatever its verdict.
+    /// Whether edges see at least half of their requests to the service fail in the region, regardless of its verdict.
     fn is_failing(&self, service: ServiceIx, region: RegionIx) -> bool {
         let failing = |b: &Blame| b.health == Health::Down && (b.service, b.region) == (service, region);
         self.q.judged.blamed.iter().any(failing)
     }
-    /// Backend × region: since when the first of such endpoints has its verdict.
+    /// Backend × region: the earliest verdict time among the matching endpoints.
     pub(super) fn since(&self, such: impl Fn(EndpointIx, Health) -> bool) -> Vec<Option<Mono>> {
         let mut since: Vec<Option<Mono>> = vec![None; self.places.len()];
         for (i, e, backend) in self.backends.members(self.q.fleet) {
@@ -226,8 +227,8 @@ impl Ground<'_> {
         }
         since
     }
-    /// Which places each group does not reach. A split that reaches none of its living places is left as it is: then it is
-    /// rather the probers near it that are cut off.
+    /// Marks the locations that each group cannot reach. A split that can reach none of its live locations is left
+    /// unchanged, since the probers near it are then more likely to be cut off.
     pub(super) fn lay_paths(&mut self) {
         let f = self.q.fleet;
         let mut by_group = vec![false; self.groups * self.regions];
@@ -269,7 +270,7 @@ impl Ground<'_> {
             let (class, group) = (self.class_of(split), self.group_of(split));
             let lawful = || (0..self.regions).map(RegionIx::from).filter(|r| self.lawful(split, *r));
             let width = lawful().count();
-            // The verdicts know of no notice: beside what is only out of sight, that is all down too.
+            // Verdicts ignore eviction notices. If the only other regions are Unknown, this is all-down too.
             let noticed = |p: &Place| p.stand == Stand::Out && p.evicted > 0;
             let serving = lawful().any(|r| {
                 let place = self.place(split, r);
@@ -304,7 +305,7 @@ pub(super) fn limit_of(capacity: u64, utilisation: u16) -> Load {
     Load::from(capacity) * Load::from(utilisation) * 10_000
 }
 
-/// Class × region: the configuration's leave and policy's answers as bits. One walk over the mask.
+/// Class × region: permission bits from the configuration and policy, built in one pass over the mask.
 pub(super) fn leave(f: &Fleet, mask: &Mask) -> Vec<u8> {
     let laws: Vec<Jurisdiction> =
         f.regions.iter().map(|r| r.jurisdiction).collect::<BTreeSet<_>>().into_iter().collect();

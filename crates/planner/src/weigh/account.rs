@@ -1,4 +1,4 @@
-//! An account kept in step with the world: the layouts that it weighs, and the moves that happened since the last tick.
+//! Keeps a cost account up to date: the layouts that it tracks, and the moves made since the last tick.
 
 use super::cost::Costing;
 use super::feasible::Subject;
@@ -6,9 +6,9 @@ use super::moves::{distance, one_way, walk};
 use crate::padding::padded;
 use tidegate_domain::{Account, Basis, Layout, Millis, PicoDollars, Ruling, Totals, Trail, Weight};
 
-/// Layouts over several regions that are remembered; the one that was not wanted for longest makes way.
+/// Maximum number of multi-region layouts to keep. The least recently used one is dropped first.
 const MIXED_MAX: usize = 8;
-/// And for so long.
+/// How long an unused multi-region layout is kept.
 const MIXED_FOR: Millis = Millis(24 * Millis::HOUR.0);
 
 pub(super) fn open(subject: &Subject) -> Account {
@@ -26,8 +26,8 @@ pub(super) fn open(subject: &Subject) -> Account {
     }
 }
 
-/// Finds a layout, or lets it join as if it had just been moved to in the best way. Layouts stay sorted by their weights.
-/// The work function counts `lead` per cent of that move.
+/// Returns the index of a layout. A new one is inserted as if it had just been reached by the cheapest move, and its
+/// work function counts `lead` per cent of that move. Layouts stay sorted by their weights.
 pub(super) fn want(account: &mut Account, costing: &Costing, weights: &[Weight], now: Millis, lead: u64) -> usize {
     if let Ok(at) = account.layouts.binary_search_by(|l| l.weights.as_slice().cmp(weights)) {
         account.layouts[at].wanted = now;
@@ -48,7 +48,7 @@ pub(super) fn want(account: &mut Account, costing: &Costing, weights: &[Weight],
     at
 }
 
-/// Drops the layouts over several regions that are of no use any more.
+/// Drops multi-region layouts that are no longer useful.
 pub(super) fn forget(account: &mut Account, now: Millis) {
     loop {
         let mixed = || account.layouts.iter().enumerate().filter(|(_, l)| l.weights.len() > 1);
@@ -64,22 +64,22 @@ pub(super) fn forget(account: &mut Account, now: Millis) {
     }
 }
 
-/// How an account came to where it is.
+/// Describes how an account reached its current layout.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Arrival<'a> {
-    /// The layout.
+    /// The index of the layout.
     pub(super) to: usize,
-    /// When the move began, at the earliest.
+    /// The earliest time at which the move can have begun.
     pub(super) then: Millis,
-    /// The last ruling, where it said go. A server that follows may see a move that it had not ruled yet.
+    /// The last cost decision, if it was to move. A follower may see a move that it has not decided on yet.
     pub(super) ruled: Option<&'a Ruling>,
-    /// It had to leave. What was left in need may be returned to: that is failback, and no flap.
+    /// The move was forced. Returning after a forced move is failback, not a flap.
     pub(super) fled: bool,
-    /// A ramp goes on.
+    /// A ramp is still in progress.
     pub(super) passing: bool,
 }
 
-/// Books the move, if there was one, and returns its cost: a ramp is paid for as far as it has come.
+/// Records the move, if there was one, and returns its cost. A ramp is charged for its progress so far.
 pub(super) fn arrive(account: &mut Account, costing: &Costing, arrival: Arrival) -> PicoDollars {
     let Arrival { to, then, ruled, fled, passing } = arrival;
     let rebate = std::mem::take(&mut account.rebate);
@@ -96,7 +96,7 @@ pub(super) fn arrive(account: &mut Account, costing: &Costing, arrival: Arrival)
     }
     let cost = one_way(costing, was, is);
     if ruled.filter(|_| there || passing).and_then(|r| r.evidence).is_none_or(|e| e.basis == Basis::Limits) {
-        // The rule did not choose it, and may have to undo it.
+        // The cost algorithm did not choose this move, and may have to undo it.
         totals.allowance += distance(costing, was, is).part(2, 1) - rebate.min(PicoDollars::ZERO);
     }
     if !fled {

@@ -1,35 +1,35 @@
-//! The full cost of running a load in a region for an hour, and of moving it.
+//! The cost model: the full cost of running a load in a region for an hour, and of moving it.
 //!
-//! Owns the terms. Refuses to choose. Every term is linear in the share that a region carries: machines are counted in
-//! fractions, and tiers are blended at the whole load's volume.
+//! Every term is linear in a region's share: instances are counted fractionally, and price tiers are blended at the
+//! volume of the whole load.
 
 use super::prices::Price;
 use tidegate_domain::{Economics, Fleet, GB, MilliRps, Millis, PicoDollars, RegionIx, Tariff, Term, Terms, Workload};
 
-/// Hours of a billed month.
+/// Hours in a billed month.
 const MONTH: u64 = 730;
 /// Hours for which the snapshot of a move is kept.
 const SNAPSHOT_KEPT: u64 = 24;
-/// Milligrams of a tonne.
+/// Milligrams per tonne.
 pub(super) const TONNE: u64 = 1_000_000_000;
 
-/// A part of a class, to be priced.
+/// The part of a class to be priced.
 #[derive(Debug, Clone, Copy)]
 pub struct Costing<'a> {
-    /// Whose.
     pub fleet: &'a Fleet,
-    /// The fleet's.
+    /// The fleet's cost configuration.
     pub economics: &'a Economics,
-    /// The class's.
+    /// The class's resource usage.
     pub workload: &'a Workload,
     /// The load of this part.
     pub demand: MilliRps,
-    /// That of the whole class: what does not grow with requests is shared by it.
+    /// The load of the whole class. Fixed costs are divided in proportion to it.
     pub whole: MilliRps,
 }
 
 impl Costing<'_> {
-    /// An hour in `region`, whose machines cost `price`; none: it has no pool, and `cost_per_million` includes everything.
+    /// The cost of one hour in `region`, whose instances cost `price`. If `price` is `None`, the region has no pool and
+    /// `cost_per_million` includes everything.
     #[must_use]
     pub fn hourly(&self, region: RegionIx, price: Option<&Price>, rtt: Option<Millis>) -> Terms {
         let w = self.workload;
@@ -59,13 +59,14 @@ impl Costing<'_> {
         terms
     }
 
-    /// Milligrams of CO₂e in such an hour.
+    /// Milligrams of CO₂e per hour.
     #[must_use]
     pub fn carbon(&self, price: &Price) -> u64 {
         price.carbon.saturating_mul(self.demand.0) / self.workload.per_machine.0.max(1)
     }
 
-    /// Moving all of it. The second side runs at its list price, so that the cost of a move does not flicker with the market.
+    /// The cost of moving the entire load. The destination is charged at its list price, so that the cost of a move
+    /// does not fluctuate with the market.
     #[must_use]
     pub fn moving(&self, from: RegionIx, to: RegionIx) -> Terms {
         let w = self.workload;
@@ -86,11 +87,11 @@ impl Costing<'_> {
         terms
     }
 
-    /// What every move costs, where that does not depend on its ends.
+    /// The cost of any move, if it does not depend on the source and destination.
     pub(super) fn flat(&self) -> Option<PicoDollars> {
         (self.workload.volume == 0 && self.workload.overlap == Millis(0)).then(|| self.declared())
     }
-    /// What an hour costs more without spot machines than with them.
+    /// The extra hourly cost when spot capacity is unavailable.
     pub(super) fn swing(&self, price: &Price) -> PicoDollars {
         let machines = self.machines(price.down - price.up);
         machines + machines.share(self.workload.replication_cpu)
@@ -111,7 +112,8 @@ impl Costing<'_> {
     fn tariff(&self, region: RegionIx) -> Option<&Tariff> {
         self.economics.tariff(self.fleet.provider_of(region))
     }
-    /// Egress and NAT of so many bytes within a month. The sender pays; another provider is the internet.
+    /// Egress and NAT cost of sending `bytes` within a month. The sender pays, and another provider counts as the
+    /// internet.
     fn sent(&self, from: RegionIx, to: RegionIx, bytes: u64) -> (PicoDollars, PicoDollars) {
         let Some(tariff) = self.tariff(from).filter(|_| from != to) else { return Default::default() };
         let (a, b) = (&self.fleet.regions[from.at()], &self.fleet.regions[to.at()]);
@@ -124,7 +126,7 @@ impl Costing<'_> {
     }
 }
 
-/// So many bytes of a month, on top of what the account sends anyway.
+/// The cost of `bytes` in a month, on top of the account's base volume.
 fn tiered(tariff: &Tariff, bytes: u64) -> PicoDollars {
     let base = tariff.base_gb.saturating_mul(GB);
     let mut top = base.saturating_add(bytes);

@@ -1,4 +1,5 @@
-//! Where money may put a load: permitted, healthy, near enough, with room. No price is read here (I7), only whether one is fresh.
+//! Determines where an economic move may put load: regions that are permitted, healthy, near enough and have headroom.
+//! It checks whether prices are fresh, but never reads their values (I7).
 
 use super::Scales;
 use super::moves::share;
@@ -7,32 +8,32 @@ use crate::place::Stand;
 use crate::pods::Load;
 use tidegate_domain::{Bps, ClassIx, GroupIx, Millis, MoveKind, PicoDollars, RegionIx, Weight};
 
-/// Room is told in steps of so many basis points, so that it does not change with every request.
+/// Headroom is rounded down to multiples of this many basis points, so that it does not change with every request.
 const GRAIN: u16 = 100;
 
 /// Σ `each[region]` × basis points ≤ `most`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limit {
-    /// By region.
+    /// Coefficients by region.
     pub each: Vec<u64>,
-    /// The sum's bound.
+    /// The upper bound of the sum.
     pub most: u64,
 }
 
-/// A linear program for a solver: basis points by region that sum to 10,000 and cost least.
+/// A linear program for a solver: find the cheapest shares by region that sum to 10,000 basis points.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Whose.
+    /// The class and group that it is for.
     pub of: (ClassIx, Option<GroupIx>),
-    /// By region: an hour of everything there.
+    /// By region: the hourly cost of the entire load there.
     pub hourly: Vec<PicoDollars>,
-    /// By region: the most that it may get.
+    /// By region: the maximum share.
     pub room: Vec<Bps>,
-    /// Providers' shares, far rings, the mean round trip.
+    /// Constraints on provider shares, far rings and mean round-trip time.
     pub limits: Vec<Limit>,
 }
 
-/// A solver's answer. It is rounded and checked here, and judged as any other layout.
+/// A solver's solution. It is rounded and validated here, then evaluated like any other layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {
     /// [`Problem::of`].
@@ -41,10 +42,10 @@ pub struct Proposal {
     pub amounts: Vec<u64>,
 }
 
-/// Why a region gets nothing more.
+/// The reason a region may not receive more load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bar {
-    /// Law, policy, health, a drain or its provider's API, for this split.
+    /// Residency, policy, health, a drain or its provider's API excludes it for this split.
     Closed(usize),
     Evicted,
     Stale,
@@ -54,7 +55,7 @@ pub(super) enum Bar {
     Full,
 }
 
-/// What is weighed as one: a split, or all splits of a class that has one site.
+/// The unit of cost evaluation: one split, or all splits of a single-site class.
 #[derive(Debug)]
 pub(super) struct Subject<'a> {
     pub(super) of: (ClassIx, Option<GroupIx>),
@@ -67,12 +68,12 @@ pub(super) struct Subject<'a> {
 /// The feasible set of one subject.
 #[derive(Debug)]
 pub(super) struct Feasible {
-    /// By region.
+    /// By region: the maximum share.
     pub(super) room: Vec<Bps>,
-    /// By region.
+    /// By region: the reason it may not receive more.
     pub(super) bars: Vec<Option<Bar>>,
     limits: Vec<Limit>,
-    /// How many regions carry.
+    /// The allowed number of regions with load.
     pub(super) count: std::ops::RangeInclusive<usize>,
 }
 
@@ -86,7 +87,7 @@ impl Feasible {
         let mut this = Self { room, bars, limits: Vec::new(), count };
         let providers: Vec<usize> = regions().map(|r| g.q.fleet.provider_of(r).at()).collect();
         let wished = u64::from(g.q.fleet.classes[subject.of.0.at()].provider_share_max.get());
-        // As in the safety tier: a provider's share binds where the others can carry the rest.
+        // As in the safety tier, the provider share limit applies only if other providers can carry the rest.
         let binds = wished < 10_000 && !workload.one_site && this.holds(&providers, wished, |_| true) >= 10_000;
         let most = if binds { wished } else { 10_000 };
         for provider in (0..g.q.fleet.providers.len()).filter(|_| binds) {
@@ -103,7 +104,7 @@ impl Feasible {
         this
     }
 
-    /// Basis points that such regions can take together, `most` of them at one provider.
+    /// The total basis points that the matching regions can take, with at most `most` per provider.
     fn holds(&self, providers: &[usize], most: u64, such: impl Fn(usize) -> bool) -> u64 {
         let rooms = || (0..self.room.len()).filter(|r| such(*r)).map(|r| (providers[r], u64::from(self.room[r].get())));
         if *self.count.end() == 1 {
@@ -116,7 +117,7 @@ impl Feasible {
         by.into_iter().map(|room| room.min(most)).sum::<u64>().min(10_000_u64.saturating_sub(footholds))
     }
 
-    /// Beyond each ring goes only what does not fit within it.
+    /// Adds constraints so that only load that does not fit within a ring goes beyond it.
     fn keep_near(&mut self, rings: &[u16], providers: &[usize], most: u64) {
         for ring in 0..rings.iter().copied().max().unwrap_or(0) {
             let beyond = 10_000 - self.holds(providers, most, |r| rings[r] <= ring);
@@ -130,7 +131,7 @@ impl Feasible {
         }
     }
 
-    /// Whether the weights keep every limit, give or take so many basis points in the worst place that they use.
+    /// Whether the weights satisfy every constraint, with a tolerance of `give` in the worst region that they use.
     pub(super) fn admits(&self, weights: &[Weight], give: Bps) -> bool {
         let keeps = |limit: &Limit| {
             let each = || weights.iter().map(|w| (limit.each[w.region.at()], u64::from(w.share.get())));
@@ -142,7 +143,7 @@ impl Feasible {
             && self.limits.iter().all(keeps)
     }
 
-    /// None where the cheapest region can take everything: that needs no solver.
+    /// Returns `None` if the cheapest region can take everything, so that no solver is needed.
     pub(super) fn problem(self, subject: &Subject, hourly: impl Fn(usize) -> PicoDollars) -> Option<Problem> {
         let open = |r: &usize| self.room[*r] > Bps::ZERO && !matches!(self.bars[*r], Some(Bar::Ring(_)));
         let cheapest = (0..self.room.len()).filter(open).min_by_key(|r| hourly(*r))?;
@@ -150,11 +151,12 @@ impl Feasible {
             return None;
         }
         let Self { mut room, mut limits, count, .. } = self;
-        // A count is not linear. But one region fewer cannot carry everything if each takes less than its part.
+        // A minimum region count is not a linear constraint. Instead, cap each region so that one region fewer cannot
+        // carry everything.
         if let Some(most) = u64::from(10_000 - FOOTHOLD).checked_div(*count.start() as u64 - 1) {
             room.iter_mut().for_each(|room| *room = Bps::clamped(most).min(*room));
         }
-        // Its corners are not whole basis points: room for rounding.
+        // The solution need not be in whole basis points, so leave a margin for rounding.
         for limit in limits.iter_mut().filter(|l| l.each.iter().any(|each| *each > 1)) {
             limit.most = limit.most.saturating_sub(limit.each.iter().sum());
         }
@@ -162,7 +164,8 @@ impl Feasible {
     }
 }
 
-/// What a barred region carries it may keep, unless it is far too slow.
+/// The maximum share of a region, and any reason that it may not receive more. A barred region keeps its current share
+/// unless it is far too slow.
 fn room(scales: &Scales, subject: &Subject, region: RegionIx) -> (Bps, Option<Bar>) {
     let (g, w) = (scales.g, subject.costing.workload);
     let has = share(&subject.standing, region);
@@ -177,7 +180,8 @@ fn room(scales: &Scales, subject: &Subject, region: RegionIx) -> (Bps, Option<Ba
         _ if place.evicted > 0 => return (has, Some(Bar::Evicted)),
         _ if scales.fresh_until(region) <= g.q.view.wall => return (has, Some(Bar::Stale)),
         None if counts => return (has, Some(Bar::Unmeasured)),
-        // Round trips are measured in powers of two: one step over the limit may be noise, and is no reason to leave.
+        // Round-trip times are measured in powers of two, so one step over the limit may be noise and is no reason to
+        // leave.
         Some(rtt) if w.rtt_max.is_some_and(|most| rtt.0 / 2 > most.0) => return (Bps::ZERO, Some(Bar::Slow(rtt))),
         Some(rtt) if w.rtt_max.is_some_and(|most| rtt > most) => return (has, Some(Bar::Slow(rtt))),
         Some(_) | None => {}

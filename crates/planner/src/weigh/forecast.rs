@@ -1,9 +1,10 @@
-//! How likely a region is to have spot machines in the hours ahead, learned from its own spells and from those of all.
+//! Forecasts each region's spot availability over the coming hours, from its own history and that of all regions.
 //!
-//! The older a spell, the longer it lasts. So changes are counted by state, age and time ahead, against what chance alone
-//! would give, and shrunk towards all regions' counts and these towards a prior. Owns advice; refuses to decide.
+//! The longer a region has been in one state, the longer it tends to stay there. State changes are therefore counted by
+//! state, age and horizon, relative to what chance alone would give. Each region's counts are shrunk towards the pooled
+//! counts, and those towards a prior. The forecast is only advisory.
 //!
-//! Fixed point: probabilities and counts are in 1/65,536 (Q16).
+//! Probabilities and counts are fixed-point numbers in 1/65,536 (Q16).
 
 use super::prices::Price;
 use tidegate_domain::{Books, Millis, Spells, Tally};
@@ -11,18 +12,18 @@ use tidegate_domain::{Books, Millis, Spells, Tally};
 /// Fraction bits.
 pub const SCALE: u32 = 16;
 const ONE: u64 = 1 << SCALE;
-/// The stretches into which the future is cut, in quarters of an hour.
+/// The lengths of the forecast intervals, in quarters of an hour.
 pub const QUARTERS: [u64; 10] = [1, 1, 2, 4, 8, 16, 32, 64, 128, 1024];
-/// Between two samples, whatever the tick.
+/// Milliseconds between samples, independent of the tick.
 const SAMPLE: u64 = 150_000;
-/// Samples of an hour.
+/// Samples per hour.
 const HOUR: u64 = Millis::HOUR.0 / SAMPLE;
-/// How many samples ahead each stretch is looked at: 7.5 minutes to 96 hours.
+/// The horizon of each forecast interval, in samples: 7.5 minutes to 96 hours.
 const AHEAD: [usize; 10] = [3, 9, 18, 36, 72, 144, 288, 576, 1152, 2304];
-/// Where the classes of a spell's age end, in minutes.
+/// Upper bounds of the age buckets, in minutes.
 const AGES: [u64; 9] = [6, 15, 30, 60, 120, 240, 480, 960, 1920];
-/// Changes in per cent of chance, by age without machines, then by age with them, and by time ahead. Counted on the days that
-/// were set aside for tuning (`docs/economics.md`), and made to rise.
+/// Prior rate of state changes, as a percentage of chance. Rows are the age buckets without spot capacity, then those
+/// with it; columns are horizons. Measured on the tuning days (`docs/concepts/cost.md`), then made monotonic.
 const PRIOR: [[u64; 10]; 20] = [
     [73, 86, 92, 97, 100, 100, 100, 100, 100, 100],
     [43, 61, 75, 81, 84, 96, 96, 96, 96, 97],
@@ -47,10 +48,10 @@ const PRIOR: [[u64; 10]; 20] = [
 ];
 const CELLS: usize = PRIOR.len() * AHEAD.len();
 
-/// Per stretch: how likely there are no spot machines.
+/// Per forecast interval: the probability that spot capacity is unavailable.
 pub type Outlook = [u64; 10];
 
-/// Books `span` in which each region is as its price says; none: nothing is known of it.
+/// Learns from a period `span` in which each region's availability is as given by its price. `None` means unknown.
 pub fn learn<'a>(books: &mut Books, prices: impl Iterator<Item = Option<&'a Price>>, span: Millis) {
     let samples = (books.clock.0 + span.0).div_ceil(SAMPLE) - books.clock.0.div_ceil(SAMPLE);
     books.pooled.resize(CELLS, Tally::default());
@@ -83,22 +84,22 @@ fn sample(spells: &mut Spells, pooled: &mut [Tally]) {
     }
 }
 
-/// The row of [`PRIOR`].
+/// The region's current row in [`PRIOR`].
 fn kind(spells: &Spells) -> usize {
     usize::from(spells.up) * (AGES.len() + 1) + AGES.partition_point(|end| end * 60_000 <= spells.age.0)
 }
 
-/// The tally's ratio, as if `prior` had been seen for so many hours besides.
+/// The tally's ratio, smoothed as if `prior` had also been observed for `hours`.
 fn shrunk(tally: Tally, prior: u64, hours: u64) -> u64 {
     (tally.seen + prior * hours * HOUR).saturating_mul(ONE) / (tally.chance + ONE * hours * HOUR)
 }
 
-/// The part of the last days in which there were machines.
+/// The fraction of recent days in which spot capacity was available.
 fn usual(spells: &Spells) -> u64 {
     shrunk(spells.usual, ONE / 2, 24).min(ONE)
 }
 
-/// By region.
+/// The forecast for each region.
 pub fn outlooks(books: &Books) -> Vec<Outlook> {
     let of = |spells: &Spells| {
         let (kind, usual) = (kind(spells), usual(spells));
@@ -117,7 +118,7 @@ mod tests {
     use super::*;
     use tidegate_domain::{PicoDollars, Wall};
 
-    /// After so many hours, in ticks of so many seconds.
+    /// The forecast after learning for `hours`, in ticks of `tick` seconds.
     fn learned(hours: u64, tick: u64, up: impl Fn(u64) -> bool) -> Outlook {
         let mut books = Books { spells: vec![Spells::default()], ..Books::default() };
         for at in (0..hours * 3_600).step_by(tick as usize) {
@@ -131,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_gap_is_expected_to_last_as_the_gaps_of_its_region_do() {
-        // Both are an hour into a gap. The one's last 70 minutes, the other's ten hours.
+        // Both regions are one hour into an outage. Outages last 70 minutes in the first and ten hours in the second.
         let short = learned(2_001, 300, |at| at % 14_400 >= 4_200);
         let long = learned(2_001, 300, |at| at % 72_000 >= 36_000);
         assert!(short[3] < 10 && long[3] > 90, "in an hour and a half: {short:?} {long:?}");

@@ -1,7 +1,9 @@
-//! Whether a move pays: the full cost of every feasible layout, tick by tick, against the cost of getting there.
+//! Cost evaluation: decides whether a move pays off, by comparing the full cost of every feasible layout, tick by tick,
+//! with the cost of moving there.
 //!
-//! Owns the books and the rulings. Refuses to move anything: a cycle paces what is ruled, and its linter checks the evidence
-//! again. It runs apart from the cycle because it runs far more seldom, and remembers days.
+//! It maintains the cost state and produces cost decisions, but moves nothing itself: the planning cycle paces each
+//! move, and the linter checks the evidence again. It is separate from the cycle because it runs far less often and
+//! keeps days of history.
 
 mod account;
 mod cost;
@@ -30,24 +32,21 @@ use tidegate_domain::{
     Ruling, State, View, Wall, Weight, Workload, apportion,
 };
 
-/// Everything that weighing reads beside its books.
+/// All inputs of a cost evaluation, apart from the cost state.
 #[derive(Debug, Clone, Copy)]
 pub struct Scene<'a> {
-    /// Configuration.
     pub fleet: &'a Fleet,
-    /// Policy's answers.
     pub mask: &'a Mask,
-    /// The last cycle's: the plan that stands, and the verdicts.
+    /// The state from the last cycle, with the active plan and the verdicts.
     pub state: &'a State,
-    /// Observations, with the last rulings.
+    /// Observations, including the last cost decisions.
     pub view: &'a View,
-    /// By region; may be shorter.
+    /// Indexed by region. May be shorter than the region list.
     pub quotes: &'a [Quote],
-    /// Now.
     pub now: Mono,
 }
 
-/// What one weighing says.
+/// The result of one cost evaluation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Weighing {
     /// For [`tidegate_domain::Weighed::rulings`].
@@ -56,27 +55,28 @@ pub struct Weighing {
     pub cheapest: Vec<RegionIx>,
     /// For [`tidegate_domain::PodView::prices`].
     pub instance_prices: Vec<(RegionIx, PicoDollars)>,
-    /// What a solver should answer before the next one, by [`Problem::of`].
+    /// Problems for a solver to solve before the next evaluation, sorted by [`Problem::of`].
     pub problems: Vec<Problem>,
 }
 
-/// Books the `tick` that begins now (in time of clocks) at the prices that stand, and rules on every weighed split.
-/// `proposals` are sorted by whose they are. Pure but for `books`, which must be of the scene's fleet.
+/// Accounts for the `tick` (in real time) that begins now at current prices, and makes a decision for every
+/// cost-managed split. `proposals` must be sorted by [`Proposal::of`]. The only side effect is on `books`, which must
+/// belong to the input's fleet.
 #[must_use]
 pub fn weigh(scene: &Scene, books: &mut Books, proposals: &[Proposal], tick: Millis) -> Weighing {
     Scales::with(scene, |scales| tick::run(scales, books, proposals, tick))
 }
 
-/// The tables of one weighing.
+/// The tables used by one cost evaluation.
 #[derive(Debug)]
 struct Scales<'a> {
     g: &'a Ground<'a>,
     economics: &'a Economics,
-    /// What stands, and what is promised to moves that were ruled: two are never sent to the same room.
+    /// Current load plus the load reserved for decided moves, so that two moves never claim the same headroom.
     ledger: Ledger,
-    /// By region; none: it has no pool.
+    /// Indexed by region. `None` if the region has no pool.
     prices: Vec<Option<Price>>,
-    /// By region: the part of its limit that is kept against evictions.
+    /// By region: the part of its limit that is reserved as a buffer against evictions.
     spare: Vec<Load>,
     /// Group × region.
     rtts: Vec<Option<Millis>>,
@@ -131,7 +131,7 @@ impl<'a> Scales<'a> {
         self.prices[region.at()].map_or(Wall(i64::MAX), |p| p.until)
     }
 
-    /// The mean over the subject's requests.
+    /// The mean round-trip time over the subject's requests.
     fn rtt(&self, subject: &Subject, region: RegionIx) -> Option<Millis> {
         let of = |split: usize| self.rtts[self.g.group_of(split).at() * self.g.regions + region.at()];
         if subject.splits.len() == 1 || subject.costing.demand.0 == 0 {
@@ -143,7 +143,8 @@ impl<'a> Scales<'a> {
     }
 }
 
-/// Most of its machines have a notice: spot is taken for not to be had there. Single ones go every day.
+/// Whether most of the region's instances have an eviction notice, in which case spot counts as unavailable there.
+/// Individual evictions are routine.
 fn is_taken_back(g: &Ground, region: RegionIx) -> bool {
     let places = || (0..g.q.fleet.services.len()).map(|service| g.place_of(service, region));
     g.evicting[region.at()] && places().map(|p| 2 * p.evicted).sum::<u32>() > places().map(|p| p.total).sum()
@@ -154,7 +155,7 @@ fn weights(amounts: &[u64]) -> Vec<Weight> {
     shares.map(|(r, share)| Weight { region: r.into(), share }).collect()
 }
 
-/// By region: the median of what the probers near the group's clients measure to its endpoints.
+/// By region: the median round-trip time to its endpoints, measured by the probers near the group's clients.
 fn round_trips(scene: &Scene, group: GroupIx) -> impl Iterator<Item = Option<Millis>> {
     let mut counts = vec![[0_u32; 15]; scene.fleet.regions.len()];
     for vantage in health::near(scene.fleet, group) {

@@ -1,4 +1,4 @@
-//! What it costs to go from each layout of an account to each other: the metric of the task system.
+//! The cost of moving between the layouts of an account, which is the metric of the task system.
 
 use super::cost::Costing;
 use tidegate_domain::{Bps, Layout, Left, Millis, PicoDollars, RegionIx, Trail, Weight};
@@ -6,11 +6,11 @@ use tidegate_domain::{Bps, Layout, Left, Millis, PicoDollars, RegionIx, Trail, W
 /// A move that returns to a region within this time is a flap.
 pub const FLAP_WINDOW: Millis = Millis(4 * Millis::HOUR.0);
 
-/// Symmetric: the dearer of the two directions counts.
+/// Symmetric move costs. The more expensive direction counts.
 #[derive(Debug)]
 pub(super) enum Moves {
     Uniform(PicoDollars),
-    /// Layouts, and layout × layout.
+    /// The number of layouts, and a layout × layout matrix.
     Each(usize, Vec<PicoDollars>),
 }
 
@@ -40,8 +40,8 @@ impl Moves {
             Self::Each(_, each) => each.iter().copied().max().unwrap_or_default(),
         }
     }
-    /// Lowers each value to what another's and a move from there come to, and tells `taken` (from, to). A tie stays; of equal
-    /// sources the first counts.
+    /// Lowers each value to another value plus the cost of moving from there, if that is less, and calls `taken` with
+    /// (from, to). A tie keeps the current value; among equal sources, the first wins.
     pub(super) fn relax(
         &self,
         values: &mut [PicoDollars],
@@ -67,13 +67,13 @@ pub(super) fn share(weights: &[Weight], region: RegionIx) -> Bps {
     weights.iter().find(|w| w.region == region).map_or(Bps::ZERO, |w| w.share)
 }
 
-/// What `to` has more than `from`.
+/// The shares that `to` gains over `from`.
 pub(super) fn gains<'a>(from: &'a [Weight], to: &'a [Weight]) -> impl Iterator<Item = Weight> + 'a {
     let more = |w: &Weight| Weight { share: w.share.saturating_sub(share(from, w.region)), ..*w };
     to.iter().map(more).filter(|w| w.share > Bps::ZERO)
 }
 
-/// What each region loses goes to those that gain, in proportion.
+/// The cost of a move in one direction. Each region's loss is divided proportionally among the regions that gain.
 pub(super) fn one_way(costing: &Costing, from: &[Weight], to: &[Weight]) -> PicoDollars {
     let moved: u64 = gains(from, to).map(|w| u64::from(w.share.get())).sum();
     if let Some(flat) = costing.flat() {
@@ -90,13 +90,13 @@ pub(super) fn distance(costing: &Costing, a: &[Weight], b: &[Weight]) -> PicoDol
     one_way(costing, a, b).max(one_way(costing, b, a))
 }
 
-/// For how long this move would still be a flap; none: it is none.
+/// How much longer this move would count as a flap, or `None` if it is not one.
 pub(super) fn returns(trail: &Trail, from: &[Weight], to: &[Weight], now: Millis) -> Option<Millis> {
     let again = trail.left.iter().filter(|l| share(to, l.region) > share(from, l.region));
     again.map(|l| Millis((l.at.0 + FLAP_WINDOW.0).saturating_sub(now.0))).max().filter(|left| left.0 > 0)
 }
 
-/// Adds a move to a trail.
+/// Adds a move to a history.
 pub(super) fn walk(trail: &mut Trail, from: &[Weight], to: &[Weight], now: Millis) {
     trail.flaps += u32::from(returns(trail, from, to, now).is_some());
     trail.left.retain(|l| l.at.0 + FLAP_WINDOW.0 > now.0 && share(from, l.region) <= share(to, l.region));

@@ -1,24 +1,23 @@
-//! Which readings are believed, and what a machine costs by them.
-//!
-//! Owns plausibility and freshness (I13). Refuses to say where anything may be (I7).
+//! Validates feed readings for plausibility and freshness (I13), and derives instance prices from them. Prices never
+//! affect feasibility (I7).
 
 use tidegate_domain::{
     Arrived, Bps, Economics, Fact, Figure, Fleet, Millis, PicoDollars, Pool, Quote, Reading, Signal, Unbelieved, Wall,
 };
 
-/// A feed's clock may be so far ahead.
+/// How far ahead a feed's clock may be.
 const SKEW: Millis = Millis(300_000);
-/// No price is believed above so many list prices.
+/// Prices above this multiple of the list price are rejected.
 const DEAREST: u64 = 10;
-/// Nor below this part of one. The deepest discounts of spot are about nine tenths.
+/// Prices below the list price divided by this are rejected. The deepest spot discounts are about 90%.
 const CHEAPEST: u64 = 50;
-/// Milligrams per kWh: twice what lignite gives.
+/// Maximum carbon intensity in milligrams per kWh: twice that of lignite.
 const DIRTIEST: u64 = 2_500_000;
 
-/// Takes a reading of a region into `quotes`, which are by region.
+/// Stores a region's reading in `quotes`, which is indexed by region.
 ///
 /// # Errors
-/// Why it is not believed; nothing has changed then.
+/// When the reading is rejected. The stored values are then unchanged.
 pub fn believe(fleet: &Fleet, quotes: &mut Vec<Quote>, arrived: &Arrived) -> Result<(), Unbelieved> {
     let reading = arrived.reading();
     let (Some(economics), Fact::Region(name, signal)) = (&fleet.economics, &reading.fact) else {
@@ -43,7 +42,7 @@ pub fn believe(fleet: &Fleet, quotes: &mut Vec<Quote>, arrived: &Arrived) -> Res
 }
 
 fn keep<T>(held: &mut Option<Figure<T>>, value: T, reading: &Reading) -> Result<(), Unbelieved> {
-    // What is stale keeps nothing out: it may be of a clock that has been set back since.
+    // A stale value never blocks a new one, because its timestamp may come from a clock that has since been set back.
     if held.as_ref().is_some_and(|h| h.at > reading.at && h.fresh_until > reading.available_at) {
         return Err(Unbelieved::Late);
     }
@@ -51,23 +50,23 @@ fn keep<T>(held: &mut Option<Figure<T>>, value: T, reading: &Reading) -> Result<
     Ok(())
 }
 
-/// The hour of one needed machine in one region, its part of the spare ones included.
+/// The hourly price of one needed instance in a region, including its share of the spares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Price {
-    /// While spot is to be had.
+    /// The price while spot capacity is available.
     pub up: PicoDollars,
-    /// While it is not: on demand.
+    /// The on-demand price, paid while it is not.
     pub down: PicoDollars,
-    /// Whether it is.
+    /// Whether spot capacity is available.
     pub available: bool,
     /// Milligrams of CO₂e.
     pub carbon: u64,
-    /// From then on a figure that counts is stale; long past where one is missing.
+    /// When the first relevant value goes stale. Far in the past if one is missing.
     pub until: Wall,
 }
 
 impl Price {
-    /// By the last figures, whatever their age; by the pool's own where no feed has spoken.
+    /// Uses the latest values regardless of their age, and the pool's configured values where there are none.
     #[must_use]
     pub fn of(economics: &Economics, pool: &Pool, quote: &Quote) -> Self {
         let (never, missing) = (Wall(i64::MAX), Wall(i64::MIN));
@@ -91,7 +90,7 @@ impl Price {
             until,
         }
     }
-    /// What is paid now.
+    /// The current price.
     #[must_use]
     pub fn now(&self) -> PicoDollars {
         if self.available { self.up } else { self.down }

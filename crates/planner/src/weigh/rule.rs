@@ -1,8 +1,8 @@
-//! Move or stay: the guarded work function, over the layouts of one account.
+//! Decides whether to move or stay, using the work function algorithm over the layouts of one account.
 //!
-//! The work function is that of Borodin, Linial and Saks, "An optimal on-line algorithm for metrical task system", JACM 39
-//! (1992). Forecasts only advise, and a guard falls back on the plain rule when they have cost too much. `docs/economics.md`
-//! has the bound and its proof. Owns the parameters; knows nothing of regions, feeds or clocks.
+//! The work function is that of Borodin, Linial and Saks, "An optimal on-line algorithm for metrical task system", JACM
+//! 39 (1992). Forecasts are only advisory, and a regret limit falls back to the plain algorithm when following them has
+//! cost too much. `docs/concepts/cost.md` gives the bound. This module knows nothing about regions, feeds or clocks.
 
 use super::forecast::QUARTERS;
 use super::moves::{Moves, returns, walk};
@@ -10,35 +10,36 @@ use crate::padding::padded;
 use std::cmp::Reverse;
 use tidegate_domain::{Account, Basis, Bps, Evidence, Millis, PicoDollars, Stay};
 
-/// Regret and advice together, in per cent of a move.
+/// The regret plus forecast saving required for a move, as a percentage of its cost.
 const EVIDENCE: u64 = 115;
-/// Past regret alone, which no forecast can stand in for.
+/// The past regret required regardless of forecasts, as a percentage of the move's cost.
 const REGRET: u64 = 45;
-/// What counts against a layout whose spot machines are not to be had now.
+/// The penalty for a layout whose spot capacity is currently unavailable, as a percentage of the move's cost.
 const UNAVAILABLE: u64 = 20;
-/// The lead with which the first layout starts: no price chose it. With [`REGRET`] it makes one move, as in ski rental.
+/// The initial advantage of the first layout, which was not chosen by price. Together with [`REGRET`] it equals the
+/// cost of one move, as in ski rental.
 pub(super) const HEAD_START: u64 = 100 - REGRET;
-/// A saving is told over so many quarters of an hour at least, and over a stay of so many at most.
+/// The minimum and maximum horizon of a reported saving, in quarters of an hour.
 const HORIZON: (u64, u64) = (16, 256);
-/// Of a layout that is not feasible.
+/// The cost of an infeasible layout.
 const NEVER: PicoDollars = PicoDollars(1 << 120);
 
 /// One layout in one tick.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Task {
-    /// It is feasible, or it stands.
+    /// It is feasible, or is the active layout.
     pub(super) open: bool,
-    /// It is not, but was a moment ago and nothing there has failed: its regret stands still and is not forgotten.
+    /// It recently became infeasible although nothing there has failed, so its regret is frozen rather than dropped.
     pub(super) resting: bool,
-    /// Of the tick.
+    /// The cost of the tick.
     pub(super) cost: PicoDollars,
-    /// The part of it that is without spot machines.
+    /// The share of the layout that has no spot capacity.
     pub(super) unavailable: Bps,
-    /// Of an hour in each stretch of the forecast.
+    /// The expected hourly cost in each forecast interval.
     pub(super) expected: [PicoDollars; 10],
 }
 
-/// The best other layout, and what keeps the account from it.
+/// The best alternative layout, and the reason not to move there, if any.
 #[derive(Debug, Clone)]
 pub(super) struct Choice {
     pub(super) to: usize,
@@ -49,18 +50,18 @@ pub(super) struct Choice {
 /// One tick of one account.
 #[derive(Debug)]
 pub(super) struct Round<'a> {
-    /// By layout.
+    /// Indexed by layout.
     pub(super) tasks: &'a [Task],
     pub(super) moves: &'a Moves,
     pub(super) now: Millis,
-    /// By which a free move must be cheaper.
+    /// The margin by which a free move must be cheaper.
     pub(super) margin: Bps,
-    /// What stands breaks a limit of the class.
+    /// The active layout violates a limit of the class.
     pub(super) astray: bool,
 }
 
 impl Round<'_> {
-    /// Books the tick as if nothing moved.
+    /// Accounts for the tick as if nothing moved.
     pub(super) fn book(&self, account: &mut Account) {
         self.hindsight(account);
         let mut work: Vec<PicoDollars> = account
@@ -76,7 +77,7 @@ impl Round<'_> {
         self.guard(account);
     }
 
-    /// The offline optimum up to now, for every layout in which it could end.
+    /// Updates the offline optimum so far, for every layout in which it could end.
     fn hindsight(&self, account: &mut Account) {
         let layouts = &mut account.layouts;
         let mut best: Vec<PicoDollars> = layouts.iter().map(|l| l.best).collect();
@@ -97,7 +98,8 @@ impl Round<'_> {
         account.totals.best = layouts.iter().map(|l| l.best).min().unwrap_or_default();
     }
 
-    /// Lets the plain work function play beside the account, and take over while the account is half again as far above the floor.
+    /// Simulates the plain work function algorithm alongside the account, and switches to it while the account's cost
+    /// above the floor exceeds 1.5 times its own.
     fn guard(&self, account: &mut Account) {
         let (was, totals) = (account.shadow, &mut account.totals);
         let by = |k: &usize| account.layouts[*k].best + self.moves.cost(*k, was);
@@ -118,11 +120,12 @@ impl Round<'_> {
         (0..self.tasks.len()).filter(move |k| *k != than && self.tasks[*k].open)
     }
 
-    /// None: there is no other feasible layout.
+    /// Returns `None` if there is no other feasible layout.
     pub(super) fn choose(&self, account: &Account) -> Option<Choice> {
         let (at, layouts) = (account.at, &account.layouts);
         let ahead = self.potential();
-        // The optimum passes through some layout now, whatever comes: it will have flapped as often as the least of them.
+        // The optimum must pass through some layout now, so it will have flapped at least as often as the layout with
+        // the fewest flaps.
         let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.open).map(|(l, _)| l.trail.flaps).min();
         let spent = allowed.is_none_or(|flaps| flaps <= account.trail.flaps) && !self.astray;
         let judged = self.others(at).map(|to| {
@@ -132,7 +135,8 @@ impl Round<'_> {
             if pays && spent {
                 choice.stay = left().map(Stay::ReturnBudget);
             }
-            // A ramp to one site that has lost its ruling is astray too: it goes on, though the way back is shorter.
+            // A single-site ramp that has lost its decision also violates a limit. It continues, even though going back
+            // is shorter.
             let back = self.astray && left().is_some();
             ((choice.stay.is_some(), !pays, choice.stay == Some(Stay::Best), back, Reverse(rank)), choice)
         });
@@ -141,7 +145,8 @@ impl Round<'_> {
         Some(choice)
     }
 
-    /// One move but for the flap budget, and its rank among the others. `advised`: what the forecast has for it.
+    /// Evaluates one move, ignoring the flap budget, and returns its rank among the others. `advised` is its forecast
+    /// advantage.
     fn judge(&self, account: &Account, to: usize, advised: PicoDollars) -> (Choice, PicoDollars) {
         let (here, there) = (&self.tasks[account.at], &self.tasks[to]);
         let cost = self.moves.cost(account.at, to);
@@ -179,7 +184,7 @@ impl Round<'_> {
         (Choice { to, evidence, stay }, rank)
     }
 
-    /// By layout: the least that the future costs from there if it comes as expected.
+    /// By layout: the minimum future cost from there, if the forecast holds.
     fn potential(&self) -> Vec<PicoDollars> {
         let mut ahead = vec![PicoDollars::ZERO; self.tasks.len()];
         for (stretch, quarters) in QUARTERS.into_iter().enumerate().rev() {
@@ -191,7 +196,7 @@ impl Round<'_> {
         ahead
     }
 
-    /// Over four hours, and on for as long as `to` is expected to be the cheaper.
+    /// The forecast saving over four hours, extended for as long as `to` is expected to be cheaper.
     fn saving(&self, from: usize, to: usize) -> (PicoDollars, Millis) {
         let (mut saving, mut stay) = (PicoDollars::ZERO, 0);
         for (stretch, quarters) in QUARTERS.into_iter().enumerate() {
@@ -210,7 +215,7 @@ fn served(before: PicoDollars, task: &Task) -> PicoDollars {
     if task.open { before + task.cost } else { NEVER }
 }
 
-/// No overflow: an hour is weighed at `HOURLY_MAX` at most.
+/// Cannot overflow, because hourly costs are capped at `HOURLY_MAX`.
 fn lasting(hourly: PicoDollars, quarters: u64) -> PicoDollars {
     PicoDollars((hourly.0 * i128::from(quarters)) >> 2)
 }

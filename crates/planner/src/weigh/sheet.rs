@@ -1,4 +1,5 @@
-//! Every term for every region, what is not feasible and why, and which term decides. Owns no decision.
+//! Builds the cost breakdown: every term for every region, which regions are infeasible and why, and which term is
+//! decisive. Makes no decisions.
 
 use super::feasible::{Bar, Feasible, Subject};
 use super::moves::share;
@@ -8,7 +9,8 @@ use crate::place::Stand;
 use crate::why::sentence;
 use tidegate_domain::{Books, Bps, PicoDollars, Reason, RegionIx, ServiceIx, Sheet, SheetLine, Term, Terms, Wall};
 
-/// The sheets of one service, or of all, by class and group. Empty where nothing is weighed, or no plan stands.
+/// The breakdowns of one service or of all, sorted by class and group. Empty if no class is cost-managed or there is no
+/// plan.
 #[must_use]
 pub fn sheets(scene: &Scene, books: &Books, service: Option<ServiceIx>) -> Vec<Sheet> {
     Scales::with(scene, |scales| {
@@ -50,7 +52,7 @@ fn sheet(scales: &Scales, books: &Books, subject: &Subject) -> Sheet {
     }
 }
 
-/// Over the regions that carry, by their shares.
+/// The mean over the regions in use, weighted by their shares.
 fn mean(subject: &Subject, of: impl Fn(RegionIx) -> Terms) -> Terms {
     let mut sum = Terms::default();
     for w in &subject.standing {
@@ -74,15 +76,15 @@ fn barred(scales: &Scales, subject: &Subject, region: RegionIx, bar: Bar) -> Str
         Bar::Unmeasured => return "no prober near the clients has measured its round trip".to_owned(),
         Bar::Slow(rtt) => {
             return format!(
-                "its round trip is {rtt}, and may be {}",
+                "its round trip is {rtt}, above the limit of {}",
                 subject.costing.workload.rtt_max.unwrap_or_default()
             );
         }
         Bar::Stale if scales.fresh_until(region) == Wall(i64::MIN) => {
-            return "no feed has told its spot price or its carbon".to_owned();
+            return "no feed has reported its spot price or carbon intensity".to_owned();
         }
         Bar::Stale => {
-            return format!("a figure of it has been stale for {}", g.q.view.wall - scales.fresh_until(region));
+            return format!("its feed data has been stale for {}", g.q.view.wall - scales.fresh_until(region));
         }
     };
     sentence(&reason, g.q.fleet)

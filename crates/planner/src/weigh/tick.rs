@@ -1,4 +1,5 @@
-//! One weighing: every account is booked, asked what pays, and held to the rules that bind economic moves.
+//! One cost evaluation: updates every account, finds the moves that pay off, and applies the rules that restrict
+//! economic moves.
 
 use super::account::{self, Arrival};
 use super::cost::TONNE;
@@ -18,31 +19,31 @@ use tidegate_domain::{
     Term, Wall, Weight,
 };
 
-/// A ruling outlasts so many ticks: one that is late does not end a ramp.
+/// A decision stays valid for this many ticks, so that one late evaluation does not end a ramp.
 const LASTS: u64 = 3;
-/// For so long a layout may lack room or a fresh figure without losing what speaks for it.
+/// How long a layout may lack headroom or fresh data without losing its accumulated evidence.
 const RESTS: Millis = Millis(900_000);
-/// A million million dollars: whatever absurd demand makes of an hour, sums of forecasts stay within 128 bits.
+/// About a trillion dollars. Capping hourly costs keeps forecast sums within 128 bits, however large the demand.
 const HOURLY_MAX: PicoDollars = PicoDollars(1 << 80);
 
-/// An hour of a whole subject in one region.
+/// The hourly cost of a whole subject in one region.
 #[derive(Debug, Clone, Copy, Default)]
 struct Rate {
     now: PicoDollars,
     billed: PicoDollars,
-    /// What it is more without spot machines than with them.
+    /// The extra cost when spot capacity is unavailable.
     swing: PicoDollars,
     unavailable: bool,
     carbon: u64,
 }
 
-/// What all accounts of one weighing share.
+/// The state shared by all accounts in one evaluation.
 struct Tick<'a> {
-    /// By the books' clock.
+    /// The current time on the cost state's clock.
     now: Millis,
-    /// In time of prices.
+    /// The tick's length in price time.
     span: Millis,
-    /// In time of clocks.
+    /// The tick's length in real time.
     length: Millis,
     until: Wall,
     outlooks: Vec<Outlook>,
@@ -68,7 +69,7 @@ pub(super) fn run(scales: &mut Scales, books: &mut Books, proposals: &[Proposal]
     let until = wall + Millis(tick.0.saturating_mul(LASTS));
     let mut tick =
         Tick { now: books.clock, span, length: tick, until, outlooks: forecast::outlooks(books), proposals, said };
-    // All that has happened first: its room and its part of a budget are not to be given away.
+    // Record completed moves first, so that their headroom and budget are not given away again.
     let mut places = Vec::with_capacity(subjects.len());
     for subject in &subjects {
         let found = books.accounts.binary_search_by_key(&subject.of, |a| (a.class, a.group));
@@ -99,7 +100,7 @@ pub(super) fn run(scales: &mut Scales, books: &mut Books, proposals: &[Proposal]
     tick.said
 }
 
-/// Books the pods that run without load: standby, and both sides of a move.
+/// Charges for pods that run without load: standby, and both sides of a move.
 fn book_spare_pods(scales: &Scales, books: &mut Books, span: Millis) {
     let (fleet, economics) = (scales.g.q.fleet, scales.economics);
     for (placement, region, spare) in scales.g.spare_pod_loads() {
@@ -111,7 +112,7 @@ fn book_spare_pods(scales: &Scales, books: &mut Books, span: Millis) {
     }
 }
 
-/// The hourly cost of an instance, carbon included, wherever its figures are fresh.
+/// The hourly cost of an instance, including carbon, in each region with fresh data.
 fn instance_prices(scales: &Scales) -> Vec<(RegionIx, PicoDollars)> {
     let priced = scales.prices.iter().enumerate().filter_map(|(region, price)| Some((region, price.as_ref()?)));
     let fresh = priced.filter(|(_, price)| price.until > scales.g.q.view.wall);
@@ -120,7 +121,7 @@ fn instance_prices(scales: &Scales) -> Vec<(RegionIx, PicoDollars)> {
         .collect()
 }
 
-/// The last ruling, where it said go.
+/// The last decision, if it was to move.
 fn ruled<'a>(scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
     scales.g.q.view.weighed.ruling(subject.of.0, scales.g.group_of(subject.splits[0])).filter(|r| r.stay.is_none())
 }
@@ -137,12 +138,13 @@ fn reserve(scales: &mut Scales, subject: &Subject, goal: &[Weight]) {
 }
 
 impl Tick<'_> {
-    /// The last ruling while its ramp runs: a ramp is one move. One that was held for long is judged anew.
+    /// The last decision while its ramp is running, since a ramp is a single move. A ramp that was held for long is
+    /// evaluated again.
     fn under_way<'a>(&self, scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
         ruled(scales, subject).filter(|_| subject.splits.iter().any(|s| is_stepping(scales.g, *s, self.length)))
     }
 
-    /// Whether going `to` takes up a ramp that has lost its ruling. To turn back, or elsewhere, is a move of its own.
+    /// Whether moving to `to` resumes a ramp that has lost its decision. Turning back or going elsewhere is a new move.
     fn resumes(&self, scales: &Scales, subject: &Subject, account: &Account, to: usize) -> bool {
         let (from, to) = (&subject.standing, &account.layouts[to].weights);
         is_passing(scales, subject)
@@ -150,7 +152,7 @@ impl Tick<'_> {
             && returns(&account.trail, from, to, self.now).is_none()
     }
 
-    /// Books what has moved since the last tick; returns its cost.
+    /// Records moves made since the last tick, and returns their cost.
     fn catch_up(&self, scales: &mut Scales, subject: &Subject, account: &mut Account) -> PicoDollars {
         if let Some(ruling) = self.under_way(scales, subject) {
             reserve(scales, subject, &ruling.goal);
@@ -180,7 +182,7 @@ impl Tick<'_> {
         let mut ruling =
             Ruling { class, group, goal: Vec::new(), evidence: None, stay: Some(Stay::Best), until: self.until };
         if let Some(stale) = subject.standing.iter().find(|w| scales.fresh_until(w.region) <= g.q.view.wall) {
-            // Nothing is booked: regret from a figure that may be wrong would be evidence later.
+            // Record nothing: regret based on a possibly wrong value would later count as evidence.
             return Ruling { stay: Some(Stay::Stale(stale.region)), ..ruling };
         }
         self.gather(subject, account, &feasible);
@@ -198,7 +200,7 @@ impl Tick<'_> {
         let round = Round { tasks: &tasks, moves: &moves, now: self.now, margin, astray };
         round.book(account);
         let less = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
-        // Whether a rule, and not the guard's own judgement, keeps it where it is for this tick.
+        // Whether a rule, rather than the algorithm's own choice, keeps it in place for this tick.
         let mut bound = true;
         if let Some(running) = self.under_way(scales, subject).filter(|r| feasible.admits(&r.goal, margin)) {
             ruling = running.clone();
@@ -227,7 +229,7 @@ impl Tick<'_> {
         Ruling { until: figures.fold(self.until, Wall::min), ..ruling }
     }
 
-    /// The layouts that are weighed: every region that can carry alone, and what the solver proposed.
+    /// Adds the candidate layouts: every region that can carry the load alone, and the solver's proposal.
     fn gather(&self, subject: &Subject, account: &mut Account, feasible: &Feasible) {
         let lead = if account.totals.moves == 0 { HEAD_START } else { 100 };
         let mut offer = |weights: &[Weight]| {
@@ -258,7 +260,7 @@ impl Tick<'_> {
     }
 }
 
-/// By region; nothing where the subject neither is nor may be.
+/// Indexed by region. Zero where the subject has no load and may not have any.
 fn rates(scales: &Scales, subject: &Subject, feasible: &Feasible) -> Vec<Rate> {
     let one = |region: RegionIx| {
         let barred = matches!(feasible.bars[region.at()], Some(Bar::Closed(_) | Bar::Ring(_)));
@@ -281,7 +283,7 @@ fn rates(scales: &Scales, subject: &Subject, feasible: &Feasible) -> Vec<Rate> {
     (0..scales.g.regions).map(RegionIx::from).map(one).collect()
 }
 
-/// What refuses a move that pays.
+/// The rule that blocks an otherwise worthwhile move, if any.
 fn refusal(scales: &Scales, subject: &Subject, spent: &Spent, cost: PicoDollars, resumed: bool) -> Option<Stay> {
     let (g, first) = (scales.g, subject.splits[0]);
     let stood = g.q.state.moved.get(subject.of.0.at()).copied().flatten().map(|at| g.q.now.since(at));
@@ -295,7 +297,7 @@ fn refusal(scales: &Scales, subject: &Subject, spent: &Spent, cost: PicoDollars,
             || subject.standing.iter().any(|w| pinned(g.place(*s, w.region)))
     };
     let hold = paused(g, MoveKind::Economic).or_else(|| held(g, first)).map(|(reason, _)| reason);
-    // The cycle waits for its own next step.
+    // The cycle itself enforces the wait between steps.
     let hold = hold.filter(|reason| !matches!(reason, Reason::ShareCap { .. }));
     if let Some(reason) = hold.or_else(|| subject.splits.iter().any(busy).then_some(Reason::SafetyFirst)) {
         return Some(Stay::Held(sentence(&reason, g.q.fleet)));
@@ -304,7 +306,7 @@ fn refusal(scales: &Scales, subject: &Subject, spent: &Spent, cost: PicoDollars,
     (cost > left).then_some(Stay::Budget(left))
 }
 
-/// Regions by what the busiest subject would cost there; those with a stale figure last.
+/// Regions sorted by what the busiest subject would cost there, with stale ones last.
 fn cheapest(scales: &Scales, subjects: &[Subject]) -> Vec<RegionIx> {
     let Some(costing) = subjects.iter().map(|s| s.costing).max_by_key(|c: &Costing| c.demand) else {
         return Vec::new();
@@ -319,7 +321,7 @@ fn cheapest(scales: &Scales, subjects: &[Subject]) -> Vec<RegionIx> {
 
 /// Year × 12 + month − 1, by the Gregorian calendar in UTC.
 fn month(wall: Wall) -> u32 {
-    // Years that begin in March have their leap day last, and months of 153 days in five.
+    // Starting the year in March puts the leap day last, and gives 153 days per five months.
     let days = wall.0.max(0) / 86_400_000 + 719_468;
     let century = (4 * days + 3) / 146_097;
     let in_century = days - century * 146_097 / 4;

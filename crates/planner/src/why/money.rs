@@ -1,4 +1,4 @@
-//! A ruling as a sentence: every refusal with its number, every decision with what it would save.
+//! Formats a cost decision as a message, with the figures behind it.
 
 use crate::padding::padded;
 use tidegate_domain::{Basis, Bps, Evidence, Fleet, Millis, PicoDollars, Ruling, Stay, Weight};
@@ -13,16 +13,16 @@ pub fn shares_sentence(weights: &[Weight], fleet: &Fleet) -> String {
     weights.iter().map(one).collect::<Vec<_>>().join(" and ")
 }
 
-/// Without full stop. M is the cost of the move as the rule counts it.
+/// Describes a cost decision, without a full stop. M is the cost of the move as the algorithm counts it.
 #[must_use]
 pub fn ruling_sentence(ruling: &Ruling, fleet: &Fleet) -> String {
     let (to, e) = (shares_sentence(&ruling.goal, fleet), ruling.evidence.as_ref());
     let (why, e) = match (&ruling.stay, e) {
         (Some(Stay::Stale(region)), _) => {
             let name = &fleet.regions[region.at()].name;
-            return format!("a figure of {name} is stale or missing: money moves nothing until its feed answers");
+            return format!("feed data for {name} is stale or missing: no economic moves until the feed responds");
         }
-        (Some(Stay::Best), _) | (_, None) => return "nothing that is feasible is cheaper".to_owned(),
+        (Some(Stay::Best), _) | (_, None) => return "no feasible layout is cheaper".to_owned(),
         (None, Some(e)) => return format!("{}; {}; to {to}", evidence(e, fleet), outlook(e)),
         (Some(Stay::Evidence), Some(e)) => (evidence(e, fleet), e),
         (Some(Stay::Regret(least)), Some(e)) => {
@@ -56,17 +56,18 @@ fn outlook(e: &Evidence) -> String {
 
 fn evidence(e: &Evidence, fleet: &Fleet) -> String {
     let of = match e.basis {
-        Basis::Limits => return "a limit of the class can be kept again".to_owned(),
+        Basis::Limits => return "a limit of the class can be met again".to_owned(),
         Basis::Free if e.has >= e.needs => return format!("cheaper by the margin of {}", fleet.rules.economic_margin),
         Basis::Free => return format!("cheaper, but not by the margin of {}", fleet.rules.economic_margin),
         Basis::Advice => "the evidence",
         Basis::Overflow => "the cost of staying",
-        Basis::Guard => "the guard",
+        Basis::Guard => "the regret limit",
     };
     format!("{of} needs {}, has {}", moves(e.needs, e), moves(e.has, e))
 }
 
-/// `1.15 M`; rounded down, so that too little never reads as enough.
+/// Formats an amount as a multiple of the move's cost: `1.15 M`. Rounds down, so that too little never looks like
+/// enough.
 fn moves(amount: PicoDollars, e: &Evidence) -> String {
     let hundredths = amount.0.saturating_add(1).saturating_mul(100) / padded(e.cost).0.max(1);
     let sign = if hundredths < 0 { "-" } else { "" };

@@ -1,4 +1,4 @@
-//! A provider whose own API is in trouble: who may say so, what stands still, what does not, and that it all goes on after.
+//! Impaired provider APIs: how they are detected, which moves they block, and that those moves resume afterwards.
 
 use crate::support::*;
 use crate::world::World;
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use tidegate_domain::*;
 use tidegate_planner::{DrainRefusal, drain_check, health, why};
 
-/// The example fleet with the APIs of all three clouds probed, and the demo's times.
+/// The example fleet with all three provider APIs probed, and the demo's timings.
 fn probed() -> Fleet {
     let mut fleet = payroll();
     for cloud in ["aws", "azure", "gcp"] {
@@ -55,7 +55,7 @@ fn nothing_economic_goes_in_until_it_has_been_well_for_a_time() {
     assert!(waits_for_api(&w, "payroll/eu", "edge-de"));
     w.api_failing.clear();
     w.run(4_500);
-    assert_eq!(of_cloud(&w, "azure"), before, "well, but not for long enough");
+    assert_eq!(of_cloud(&w, "azure"), before, "healthy, but not for long enough");
     w.run(120_000);
     assert!(trouble(&w).is_empty());
     assert_eq!(w.provider_share("payroll/eu", "edge-de", "azure"), 6_000);
@@ -72,11 +72,11 @@ fn a_drain_is_refused_and_a_standing_one_waits() {
     let (input, _) = w.last.clone().unwrap();
     let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, at(w.clock)).unwrap_err();
     let words = refused.to_string();
-    assert!(matches!(refused, DrainRefusal::Held { .. }) && words.contains("the API of aws is in trouble"), "{words}");
+    assert!(matches!(refused, DrainRefusal::Held { .. }) && words.contains("the API of aws is impaired"), "{words}");
     w.run(30_000);
     assert_eq!(of_cloud(&w, "aws"), before);
     assert!(waits_for_api(&w, "payroll/eu", "edge-de"));
-    // a person who knows better lets it go on
+    // An operator override lets the drain continue.
     w.say("aws", false, 600_000);
     w.run(60_000);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0);
@@ -119,7 +119,7 @@ fn safety_moves_go_out_and_in_all_the_same() {
     w.kill("gcp");
     w.run(5_000);
     let now = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
-    assert!(before < 10_000 && now == 10_000, "what is there takes it: {now}");
+    assert!(before < 10_000 && now == 10_000, "the surviving region takes the load: {now}");
 }
 
 #[test]
@@ -133,12 +133,12 @@ fn what_was_lost_meanwhile_comes_back_after_it() {
     w.run(5_000);
     w.dead.clear();
     w.run(300_000);
-    assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0, "failback is no safety move");
+    assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0, "failback is not a safety move");
     assert!(waits_for_api(&w, "payroll/eu", "edge-de"), "{:?}", w.report().splits[0].waits);
     w.api_failing.clear();
     w.run(180_000);
     let now = w.plan().splits.iter().map(|s| &s.weights);
-    assert!(now.eq(then.iter().map(|s| &s.weights)), "the shares from before stand again");
+    assert!(now.eq(then.iter().map(|s| &s.weights)), "the earlier shares are restored");
 }
 
 #[test]
@@ -149,14 +149,14 @@ fn a_persons_word_stands_over_the_probes_and_ends() {
     w.run(29_500);
     assert_eq!(trouble(&w), ["api gcp in trouble: ann says so: their status page"]);
     w.tick(500);
-    assert!(trouble(&w).is_empty(), "no probes: over with the word");
+    assert!(trouble(&w).is_empty(), "without probes, it ends with the override");
     let mut w = World::settled(probed());
     w.break_api("gcp");
     w.say("gcp", false, 30_000);
     w.run(29_500);
     assert!(trouble(&w).is_empty());
     w.tick(500);
-    assert_eq!(trouble(&w).len(), 1, "the probes are heard again");
+    assert_eq!(trouble(&w).len(), 1, "the probes count again");
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn it_alarms_after_a_while_and_wakes_for_that() {
     assert!(w.last.as_ref().unwrap().1.wake.is_some_and(|at| at <= due));
     w.run(w.fleet.rules.unknown_alarm.0);
     assert_eq!(w.report().alarms, std::slice::from_ref(&alarm));
-    assert!(why::alarm_sentence(&alarm, &w.fleet).starts_with("the API of gcp has been in trouble"));
+    assert!(why::alarm_sentence(&alarm, &w.fleet).starts_with("the API of gcp has been impaired"));
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn in_a_large_fleet_seven_of_three_providers_ask() {
     assert_eq!(asks.len(), health::PROBE_FROM);
     assert!(!of.contains(&aws));
     assert_eq!(of.iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
-    assert_eq!(health::asks_api(&payroll(), aws).len(), 6, "all outside in a small one");
+    assert_eq!(health::asks_api(&payroll(), aws).len(), 6, "a small fleet uses every outside vantage");
 }
 
 #[test]
@@ -205,9 +205,10 @@ fn a_first_plan_is_bound_by_nothing_that_could_be_held() {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
-    /// By the votes alone: half of the six outside eligible, two thirds of these failing, of two providers.
+    /// Without an override: half of the six outside vantages are eligible, and two thirds of those, from two providers,
+    /// see it failing.
     #[test]
-    fn an_api_is_in_trouble_only_by_a_quorum_outside(seen in prop::collection::vec(0_u8..3, 8)) {
+    fn api_is_impaired_only_by_an_outside_quorum(seen in prop::collection::vec(0_u8..3, 8)) {
         let mut w = World::settled(probed());
         let aws = provider(&w.fleet, "aws");
         let all = || (0..w.fleet.vantages.len()).map(VantageIx::from);
@@ -227,7 +228,7 @@ proptest! {
         }
         let judged = health::judge(&input.fleet, &input.mask, &input.view, &w.state, input.now);
         prop_assert_eq!(!judged.apis.is_empty(), expected, "{:?}", judged.apis);
-        // judging again finds the same, and no place was accused
+        // Evaluating again gives the same result, and no endpoint is Down.
         let state = State { apis: judged.apis.clone(), endpoints: judged.endpoints.clone(), regions: judged.regions.clone(), providers: judged.providers.clone(), ..w.state.clone() };
         let again = health::judge(&input.fleet, &input.mask, &input.view, &state, input.now);
         prop_assert_eq!(&again.apis, &judged.apis);

@@ -1,12 +1,12 @@
-//! Fleets in which few probe each region: these speak for the fleet only while most of it is heard, and has spoken since they
-//! began to accuse.
+//! Large fleets, in which only a few vantages probe each region. Their votes count only while most of the fleet is
+//! reporting, and has reported since the failure votes began.
 
 use crate::support::{FleetBuilder, allow_all, at, report, three_areas};
 use std::collections::BTreeSet;
 use tidegate_domain::*;
 use tidegate_planner::health::{Judgement, assigned, judge};
 
-/// Four clouds of four regions, two vantages and two endpoints in each; and `more` vantages in the first region.
+/// Four clouds of four regions, each with two vantages and two endpoints, plus `more` vantages in the first region.
 fn fleet(more: usize) -> Fleet {
     let mut builder: FleetBuilder = three_areas();
     let places: Vec<String> = (1..=4).flat_map(|p| (1..=4).map(move |r| format!("p{p}/r{r}"))).collect();
@@ -30,11 +30,11 @@ struct Run {
     mask: Mask,
     state: State,
     view: View,
-    /// By region.
+    /// Indexed by region.
     probers: Vec<Vec<VantageIx>>,
 }
 impl Run {
-    /// All was seen well at 0.
+    /// A fleet that was seen healthy at time 0.
     fn well() -> Self {
         Self::well_of(fleet(0))
     }
@@ -45,7 +45,8 @@ impl Run {
         assert!(run.judge(0).endpoints.iter().all(|e| e.health == Health::Healthy));
         run
     }
-    /// These say now that of the endpoints that they probe those of `failing` are in `state`, and the others well.
+    /// Adds a report from each vantage in `who`: its targets in the `failing` regions are in `state`, and the rest are
+    /// healthy.
     fn say(&mut self, who: &[usize], ms: u64, failing: &dyn Fn(RegionIx) -> bool, state: TargetState) {
         for v in who {
             let sees = |e: EndpointIx| match self.fleet.endpoints[e.at()].region {
@@ -71,7 +72,7 @@ impl Run {
         self.state.blamed.clone_from(&j.blamed);
         j
     }
-    /// The probers of a region, and those outside it that do not probe it, those of other clouds first.
+    /// The probers of a region, and the other vantages outside it, with those of other clouds first.
     fn benches(&self, region: RegionIx) -> (Vec<usize>, Vec<usize>) {
         let few: Vec<usize> = self.probers[region.at()].iter().map(|v| v.at()).collect();
         let outside = |v: &usize| self.fleet.vantages[*v].region != region && !few.contains(v);
@@ -86,10 +87,10 @@ const PLACE: RegionIx = RegionIx(6);
 
 #[test]
 fn half_of_a_large_fleet_must_be_heard() {
-    // Of a place that failed nobody can tell; one that was slow is what it was.
+    // Without enough reports, a failing region is Unknown and a slow one keeps its verdict.
     let (fails, slows) = ([Health::Unknown, Health::Down], [Health::Healthy, Health::Degraded]);
     for (state, told) in [(TargetState::Failing, fails), (TargetState::Slow, slows)] {
-        // Thirty stand outside the region, seven of them probe it; an odd one more makes the half one more.
+        // Thirty vantages are outside the region, and seven of them probe it. A 31st raises the required half by one.
         for (more, heard, enough) in [(0, 14, false), (0, 15, true), (1, 15, false), (1, 16, true)] {
             let mut run = Run::well_of(fleet(more));
             let (few, rest) = run.benches(PLACE);
@@ -98,12 +99,12 @@ fn half_of_a_large_fleet_must_be_heard() {
             run.say(&few, 1_000, &|r| r == PLACE, state);
             run.say(&rest[..heard - few.len()], 1_000, &|r| r == PLACE, state);
             let found = run.judge(1_000).regions[PLACE.at()].0;
-            assert_eq!(found, told[usize::from(enough)], "{state:?}, {heard} of {} heard", 30 + more);
+            assert_eq!(found, told[usize::from(enough)], "{state:?}, {heard} of {} reporting", 30 + more);
         }
     }
 }
 
-/// A region's own vantages, and those that are not fit to vote, do not count among the heard.
+/// A region's own vantages and ineligible ones do not count as reporting.
 #[test]
 fn only_those_outside_that_are_fit_to_vote_are_heard() {
     for (what, inside, unfit) in [("inside", true, false), ("unfit", false, true)] {
@@ -129,7 +130,7 @@ fn only_those_outside_that_are_fit_to_vote_are_heard() {
     }
 }
 
-/// Of a provider, those outside all of it are counted; fewer than half of these do not speak of any region there.
+/// For a provider, only vantages outside all of it count. With fewer than half of those, none of its regions goes Down.
 #[test]
 fn half_outside_a_provider_must_be_heard_before_it_falls() {
     let gone = ProviderIx(1);
@@ -143,17 +144,17 @@ fn half_outside_a_provider_must_be_heard_before_it_falls() {
         let mut seen = BTreeSet::new();
         said.retain(|v| of(&run, *v) != gone && seen.insert(*v));
         said.truncate(heard);
-        // Its own vantages are heard: with them it is half outside each of its regions.
+        // Its own vantages are reporting, which makes half of those outside each of its regions.
         said.extend((0..32).filter(|v| of(&run, *v) == gone));
         run.silence();
         run.say(&said, 1_000, &failing, TargetState::Failing);
         let j = run.judge(1_000);
-        assert_eq!(j.providers[gone.at()].0 == Health::Down, told, "{heard} of 24 heard");
+        assert_eq!(j.providers[gone.at()].0 == Health::Down, told, "{heard} of 24 reporting");
         assert!(own[..2].iter().all(|r| (j.regions[r.at()].0 == Health::Down) == told), "{heard}: {:?}", j.regions);
     }
 }
 
-/// What the edges' own requests find needs nobody's word.
+/// Passive health checks need no confirmation from probers.
 #[test]
 fn what_edges_find_waits_for_no_prober() {
     let mut run = Run::well();
@@ -174,13 +175,13 @@ fn what_edges_find_waits_for_no_prober() {
         slow_usual: Millis(0),
     };
     let (few, _) = run.benches(RegionIx(3));
-    // A few accuse another place, while all others have been silent for two seconds.
+    // A few probers report another region as failing, while all others have been silent for two seconds.
     run.say(&few, 2_500, &|r| r == RegionIx(3), TargetState::Failing);
     run.view.traffic = vec![row(PLACE, 3, 300), row(RegionIx(9), 0, 0)];
     let j = run.judge(2_500);
-    assert_eq!(j.regions[3].0, Health::Unknown, "the accusation waits");
+    assert_eq!(j.regions[3].0, Health::Unknown, "the probers' Down waits");
     let there = run.fleet.endpoints.iter().zip(&j.endpoints).filter(|(e, _)| e.region == PLACE);
-    assert!(there.into_iter().all(|(_, h)| h.health == Health::Down), "what the edges left does not");
+    assert!(there.into_iter().all(|(_, h)| h.health == Health::Down), "the edges' Down does not wait");
 }
 
 #[test]
@@ -188,29 +189,30 @@ fn a_large_fleet_speaks_before_a_down_stands() {
     let mut run = Run::well();
     let (few, rest) = run.benches(PLACE);
     let failing = |r: RegionIx| r == PLACE;
-    // The others' last word is fresh, and older than the accusation.
+    // The others' last reports are fresh, but older than the failure votes.
     for ms in [500, 1_000, 1_500] {
         run.say(&few, ms, &failing, TargetState::Failing);
         let j = run.judge(ms);
         assert_eq!(j.regions[PLACE.at()].0, Health::Unknown, "{ms} ms");
-        assert!(j.doubted.is_empty(), "it is no doubt: {:?}", j.doubted);
+        assert!(j.doubted.is_empty(), "this is not a mass-failure hold: {:?}", j.doubted);
     }
     run.say(&rest[..7], 1_600, &failing, TargetState::Ok);
     assert_eq!(run.judge(1_600).regions[PLACE.at()].0, Health::Unknown, "fourteen of thirty");
     run.say(&rest[7..8], 1_700, &failing, TargetState::Ok);
     let j = run.judge(1_700);
     assert_eq!(j.regions[PLACE.at()].0, Health::Down, "fifteen");
-    // It stands without being confirmed again.
+    // The verdict stays without being confirmed again.
     run.say(&few, 2_400, &failing, TargetState::Failing);
     assert_eq!(run.judge(2_400).regions[PLACE.at()].0, Health::Down);
-    // But not by few alone: where too few are heard nobody can tell any more.
+    // But it becomes Unknown once too few vantages are reporting.
     run.silence();
     run.say(&few, 2_900, &failing, TargetState::Failing);
     assert_eq!(run.judge(2_900).regions[PLACE.at()].0, Health::Unknown);
 }
 
-/// Two regions of a cloud, three of another cloud's probers of each, and the other probers from outside of either: with the
-/// region's own cloud's two probers against them, the three are no quorum of the region's, and one of the cloud's.
+/// Finds two regions of one cloud that each have three of the same failing probers among their five outside probers.
+/// Returns the cloud, the regions, the failing probers and the other outside ones. With the cloud's own two probers
+/// disagreeing, three are no quorum for the region, but are one for the cloud.
 fn disputed(run: &Run) -> (ProviderIx, [RegionIx; 2], Vec<usize>, Vec<usize>) {
     let of = |v: &usize| run.fleet.provider_of(run.fleet.vantages[*v].region);
     let foreign = |r: RegionIx| {
@@ -235,7 +237,7 @@ fn disputed(run: &Run) -> (ProviderIx, [RegionIx; 2], Vec<usize>, Vec<usize>) {
     panic!("no such regions");
 }
 
-/// A provider's Down needs the words of half outside it, those within it do not count.
+/// A provider's Down needs reports from half of the vantages outside it. Its own do not count.
 #[test]
 fn a_provider_falls_only_when_half_outside_it_have_spoken() {
     for at_once in [false, true] {
@@ -257,12 +259,12 @@ fn a_provider_falls_only_when_half_outside_it_have_spoken() {
             run.say(&others[..heard], ms, &|_| false, TargetState::Ok);
             let j = run.judge(ms);
             let down = j.providers[cloud.at()].0 == Health::Down;
-            assert_eq!(down, heard == most, "{} of 24 have spoken, at once: {at_once}", three.len() + heard);
+            assert_eq!(down, heard == most, "{} of 24 have reported, at once: {at_once}", three.len() + heard);
         }
     }
 }
 
-/// Regions that stand as down do not make their cloud so while too few are heard.
+/// Regions that are already Down do not make their cloud Down while too few vantages are reporting.
 #[test]
 fn no_provider_falls_by_few_whose_word_on_its_regions_stands() {
     let mut run = Run::well();
@@ -271,13 +273,13 @@ fn no_provider_falls_by_few_whose_word_on_its_regions_stands() {
     let own: Vec<usize> = (0..32).filter(|v| of(&run, *v) == cloud).collect();
     let failing = |r: RegionIx| places.contains(&r);
     let all: Vec<usize> = (0..32).collect();
-    // The cloud's own see it too: regions are down, and of those outside the cloud it is three of five.
+    // The cloud's own probers see it too, so the regions are Down. Outside the cloud, it is three votes of five.
     run.say(&all, 500, &|_| false, TargetState::Ok);
     run.say(&[three.clone(), own.clone()].concat(), 500, &failing, TargetState::Failing);
     let j = run.judge(500);
     assert!(places.iter().all(|r| j.regions[r.at()].0 == Health::Down), "{:?}", j.regions);
     assert_ne!(j.providers[cloud.at()].0, Health::Down);
-    // Now the other two are silent, and most of all.
+    // Now the other two are silent, along with most of the fleet.
     run.silence();
     run.say(&[three.clone(), own].concat(), 900, &failing, TargetState::Failing);
     assert_ne!(run.judge(900).providers[cloud.at()].0, Health::Down, "{rest:?} were silenced");
@@ -293,7 +295,7 @@ fn the_smaller_side_of_a_split_accuses_nobody() {
         let mut run = Run::well();
         let here: Vec<usize> = (0..32).filter(|v| side.contains(&run.fleet.vantages[*v].region)).collect();
         let away = |r: RegionIx| !side.contains(&r);
-        // From the first failures on, through the silence of the others and past the time when their word grows stale.
+        // From the first failures, through the others' silence, until after their reports go stale.
         for ms in (500..8_000).step_by(500) {
             run.say(&here, ms, &away, TargetState::Failing);
             let j = run.judge(ms);
@@ -302,7 +304,7 @@ fn the_smaller_side_of_a_split_accuses_nobody() {
             assert!(j.regions.iter().chain(&j.providers).all(|h| h.0 != Health::Down), "{side:?}, {ms} ms");
         }
         sides += 1;
-        // Without the rule: half of some electorate, from two providers, stands on this side.
+        // Count the cases that need the rule: half of some region's voters, from two providers, are on this side.
         outvoted += usize::from((0..16).map(RegionIx).filter(|r| away(*r)).any(|r| {
             let votes: Vec<usize> = run.benches(r).0.into_iter().filter(|v| here.contains(v)).collect();
             let clouds: BTreeSet<ProviderIx> =
@@ -310,11 +312,11 @@ fn the_smaller_side_of_a_split_accuses_nobody() {
             votes.len() >= 4 && clouds.len() >= 2
         }));
     }
-    assert!(sides >= 60 && outvoted >= 20, "{outvoted} of {sides} sides could accuse by votes alone");
+    assert!(sides >= 60 && outvoted >= 20, "{outvoted} of {sides} sides could reach Down by votes alone");
 }
 
-/// Those on the server's side find what they lost failing one after the other, and until then say that it is well: no path
-/// begins by the words of those who have not noticed yet.
+/// Probers on the server's side notice the lost targets one after another, and report them healthy until then. Such
+/// reports must not start a path failure.
 #[test]
 fn the_smaller_side_of_a_split_finds_no_path() {
     let picks = (1..16_u16).flat_map(|a| (a + 1..16).flat_map(move |b| (b + 1..16).map(move |c| [0, a, b, c])));
@@ -329,7 +331,7 @@ fn the_smaller_side_of_a_split_finds_no_path() {
             assert!(run.judge(ms).paths.is_empty());
         }
         let away = |r: RegionIx| !side.contains(&r);
-        // One cloud's notice first; all have within a probe's interval and its time-out.
+        // One cloud's probers notice first. All have noticed within one probe interval plus its timeout.
         let cloud = sides % 4;
         let own = |run: &Run, v: usize| run.fleet.provider_of(run.fleet.vantages[v].region).at() == cloud;
         for ms in (5_100..9_000).step_by(100) {
@@ -344,10 +346,10 @@ fn the_smaller_side_of_a_split_finds_no_path() {
         }
         sides += 1;
     }
-    assert!(sides >= 15 && suspicions > 0, "{sides} sides, {suspicions}: nothing could be found anyhow");
+    assert!(sides >= 15 && suspicions > 0, "{sides} sides, {suspicions} suspicions: the test exercises nothing");
 }
 
-/// The way is open again, and those who were cut off still say for a while what they saw then.
+/// The partition has healed, but the probers that were cut off keep reporting their old observations for a while.
 #[test]
 fn what_was_seen_while_few_were_heard_accuses_nobody_afterwards() {
     let mut run = Run::well();
@@ -357,7 +359,7 @@ fn what_was_seen_while_few_were_heard_accuses_nobody_afterwards() {
         run.say(&few, ms, &failing, TargetState::Failing);
         assert_eq!(run.judge(ms).regions[PLACE.at()].0, Health::Unknown, "{ms} ms");
     }
-    // The slow way up is 4.5 s. Who still says so after that, while the fleet is heard, is believed.
+    // The recovery delay is 4.5 s. Failure votes that persist after that, with the fleet reporting, are accepted.
     for ms in (6_500..=12_000).step_by(500) {
         run.say(&few, ms, &failing, TargetState::Failing);
         run.say(&rest, ms, &failing, TargetState::Ok);
@@ -366,7 +368,7 @@ fn what_was_seen_while_few_were_heard_accuses_nobody_afterwards() {
     }
 }
 
-/// Half must have missed two of the reports that are due each second: one that is late is not yet missed.
+/// Half of the vantages must have missed two of their once-a-second reports. A late report is not yet a missed one.
 #[test]
 fn two_seconds_without_a_word_are_silence() {
     for (silent_until, told) in [(2_000, Health::Down), (2_001, Health::Unknown)] {
@@ -383,11 +385,11 @@ fn two_seconds_without_a_word_are_silence() {
     }
 }
 
-/// No path begins while too few are heard, nor until what those who were cut off saw then is forgotten.
+/// No path failure starts while too few vantages are reporting, or until observations from that period have expired.
 #[test]
 fn no_path_begins_beside_silence_nor_just_after() {
     let mut run = Run::well();
-    // One cloud's probers of a region of another: two at least, and no quorum.
+    // Pick one cloud's probers of a region in another cloud: at least two, but not a quorum.
     let of = |run: &Run, v: usize| run.fleet.provider_of(run.fleet.vantages[v].region);
     let pairs = (0..16).map(RegionIx).flat_map(|r| (0..4).map(move |p| (r, ProviderIx(p))));
     let lose = |run: &Run, (r, p): (RegionIx, ProviderIx)| -> Vec<usize> {
@@ -400,13 +402,13 @@ fn no_path_begins_beside_silence_nor_just_after() {
     let beside: Vec<usize> = run.benches(place).0.into_iter().filter(|v| !blind.contains(v)).collect();
     let (failing, nothing) = (|r: RegionIx| r == place, |_: RegionIx| false);
     let paths = |j: &Judgement| j.paths.iter().map(|p| (p.from, p.to)).collect::<Vec<_>>();
-    // So long that a path to it may be lost at all, and then silence.
+    // Stay healthy for long enough that a path to it may fail, then go silent.
     for ms in (500..=6_000).step_by(500) {
         run.say(&(0..32).collect::<Vec<_>>(), ms, &nothing, TargetState::Ok);
         assert_eq!(paths(&run.judge(ms)), []);
     }
     for ms in (6_500..=11_000).step_by(500) {
-        // All of the few that probe it are heard, and hardly anybody else.
+        // All of its few probers are reporting, and hardly any other vantage.
         let lost = |r: RegionIx| failing(r) && ms > 8_000;
         run.say(&blind, ms, &lost, TargetState::Failing);
         run.say(&beside, ms, &nothing, TargetState::Ok);
@@ -421,13 +423,13 @@ fn no_path_begins_beside_silence_nor_just_after() {
         let found = paths(&run.judge(ms));
         let told = found == [(PathFrom::Provider(cloud), place)];
         assert!(told || found.is_empty(), "{found:?}");
-        // Then it is suspected, and a probe later told.
+        // The path is then suspected, and confirmed one probe period later.
         assert_eq!(told, ms >= 11_500 + 4_500 + probe, "{ms} ms");
         assert_eq!(run.state.unheard.is_empty(), ms >= 11_500 + 4_500, "{ms} ms");
     }
 }
 
-/// Where too few are heard outside one provider, paths to others may fail all the same.
+/// Low visibility of one provider does not suppress path failures to others.
 #[test]
 fn silence_bars_only_whom_it_is_about() {
     let mut run = Run::well();
@@ -436,7 +438,8 @@ fn silence_bars_only_whom_it_is_about() {
     let of_cloud = |run: &Run, r: RegionIx, p: ProviderIx| -> Vec<usize> {
         run.benches(r).0.into_iter().filter(|v| of(run, *v) == p).collect()
     };
-    // Two lose it, two of another cloud and one of a third see it well; the rest of the third and all of its own are silent.
+    // Two probers lose it, while two in another cloud and one in a third see it healthy. The rest of the third cloud
+    // and all of its own are silent.
     let places = (0..16).map(RegionIx).filter(|r| run.fleet.provider_of(*r) == to);
     let (place, blind, seeing) = places
         .filter_map(|r| {
@@ -466,10 +469,10 @@ fn silence_bars_only_whom_it_is_about() {
         run.say(&blind, ms, &|r| r == place, TargetState::Failing);
         let j = run.judge(ms);
         let unheard: Vec<ProviderIx> = j.unheard.iter().map(|u| u.provider).collect();
-        assert_eq!(unheard, [near, far], "eleven of twenty-four are heard outside these");
+        assert_eq!(unheard, [near, far], "eleven of twenty-four are reporting outside these");
         found |= j.paths.iter().any(|p| (p.from, p.to) == (PathFrom::Provider(near), place));
     }
-    assert!(found, "nineteen are heard outside {to:?}");
+    assert!(found, "nineteen are reporting outside {to:?}");
 }
 
 #[test]
@@ -481,7 +484,7 @@ fn a_cloud_that_dies_with_its_vantages_is_told() {
     run.say(&alive, 1_000, &gone, TargetState::Failing);
     let j = run.judge(1_000);
     assert_eq!(j.providers.iter().map(|p| p.0 == Health::Down).collect::<Vec<_>>(), [false, true, false, false]);
-    // Whoever probes one region of it speaks of the cloud by that one, and not against the verdict.
+    // A vantage that probes only one of its regions votes on the cloud by that region, and so agrees with the verdict.
     let verdict = j.verdicts.iter().find(|v| v.accused == Accused::Provider(dead)).unwrap();
     let probed = |v: &Vote| run.probers[4..8].iter().filter(|few| few.contains(&v.vantage)).count();
     assert!(verdict.votes.iter().any(|v| probed(v) == 1) && verdict.votes.iter().any(|v| probed(v) > 1));
@@ -489,7 +492,7 @@ fn a_cloud_that_dies_with_its_vantages_is_told() {
     assert_eq!((verdict.agreeing, verdict.agreeing_providers), (verdict.electorate, 3));
 }
 
-/// One region of a cloud fails, the cloud does not: who sees nothing else of it calls that down, all others do not.
+/// One region of a cloud fails. Only vantages that probe no other region of it vote the cloud Down.
 #[test]
 fn the_votes_on_a_cloud_are_of_what_each_probes() {
     let mut run = Run::well();

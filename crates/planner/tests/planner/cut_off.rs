@@ -1,4 +1,4 @@
-//! Probers that are cut off themselves: when their votes count no more, that nothing else follows, and the alarm.
+//! Cut-off probers: when their votes are ignored, that nothing else changes, and the alarm.
 
 use crate::support::{all_well, allow_all, at, dead_providers, payroll, provider, region, vantage, view_of};
 use crate::world::World;
@@ -7,7 +7,7 @@ use tidegate_domain::*;
 use tidegate_planner::health::{Judgement, judge};
 use tidegate_planner::{cycle, why};
 
-/// Judges `view` on a fleet that was well before.
+/// Evaluates `view` on a fleet that was healthy before.
 fn judged(fleet: &Fleet, view: &View) -> Judgement {
     let mask = allow_all(fleet);
     let first = judge(fleet, &mask, &all_well(fleet, at(0)), &State::default(), at(0));
@@ -31,7 +31,7 @@ fn who_is_struck() {
     let of = |e: EndpointIx| fleet.provider_of(place(e));
     let own = region(&fleet, "aws/eu-central-1");
     type Sight<'a> = &'a dyn Fn(usize, EndpointIx) -> bool;
-    // what each prober calls failing, and who is struck for it
+    // Each row gives what each prober reports as failing, and which probers are excluded for it.
     let rows: [(&str, Sight, &[u16]); 8] = [
         ("everything", &|v, _| v == 0, &[0]),
         ("all but its own region", &|v, e| v == 0 && place(e) != own, &[0]),
@@ -49,8 +49,8 @@ fn who_is_struck() {
     }
 }
 
-/// Two of three clouds are lost at once, and one prober finds that before the rest: until they do it is contradicted, and no
-/// longer.
+/// Two of three clouds fail at once, and one prober notices first. It counts as cut off only until the others notice
+/// too.
 #[test]
 fn who_was_first_votes_with_the_rest() {
     let fleet = payroll();
@@ -65,7 +65,7 @@ fn who_was_first_votes_with_the_rest() {
     }
     let noticed = judge(&fleet, &allow_all(&fleet), &view, &remembered(j.clone()), at(1_500));
     assert_eq!(noticed.cut_off, []);
-    // who sees all of it well again was cut off, and waits
+    // A prober that sees everything healthy again really was cut off, and waits out the recovery delay.
     let well = judge(&fleet, &allow_all(&fleet), &all_well(&fleet, at(1_500)), &remembered(j), at(1_500));
     assert_eq!(well.cut_off.len(), 1);
 }
@@ -83,9 +83,9 @@ fn its_votes_do_not_count_and_are_named() {
     assert_eq!((cut.vantage, cut.since, cut.cause), (vantage(&fleet, "aws-1"), at(1_000), cause));
     assert_eq!(
         why::cut_off_sentence(&cut),
-        "calls 16 of 16 targets of 3 providers failing that 6 others or more see well"
+        "reports 16 of 16 targets in 3 providers as failing, but 6 or more other probers see them healthy"
     );
-    // one that reaches no reference is on the same list
+    // A prober that reaches too few references is on the same list.
     let mut view = all_well(&fleet, at(1_000));
     view.reports[3].as_mut().unwrap().own.references_reached = 1;
     let j = judged(&fleet, &view);
@@ -93,7 +93,8 @@ fn its_votes_do_not_count_and_are_named() {
     assert_eq!(j.cut_off[0].cause, CutOffCause::References { reached: 1 });
 }
 
-/// A cloud dies while a prober elsewhere is cut off: the cloud is told, and the prober does not count.
+/// A cloud dies while a prober elsewhere is cut off. The outage is detected, and the prober's false votes have no
+/// effect.
 #[test]
 fn a_dead_cloud_is_told_beside_a_cut_off_prober() {
     let fleet = payroll();
@@ -103,7 +104,7 @@ fn a_dead_cloud_is_told_beside_a_cut_off_prober() {
     let j = judged(&fleet, &view);
     assert_eq!(j.providers[aws.at()].0, Health::Down);
     assert!(j.regions.iter().zip(&fleet.regions).all(|(h, r)| h.0 == Health::Healthy || r.provider == aws));
-    // Six of its sixteen targets are truly dead: those it calls failing rightly, and it is not struck for them.
+    // Six of its sixteen targets really are dead, so those votes do not count towards excluding it.
     assert!(j.cut_off.is_empty());
     assert_eq!(j.providers[provider(&fleet, "gcp").at()].0, Health::Healthy);
 }
@@ -135,7 +136,7 @@ fn it_alarms_after_a_minute_moves_nothing_and_is_forgotten_when_over() {
         }
     }
     assert_eq!(why::findings(&w.state, &w.fleet)[0].name, "gcp-2");
-    // Over by the slow way up: what comes and goes is one finding.
+    // It ends only after the recovery delay, so an intermittent cut is a single finding.
     let up = w.fleet.rules.up_after.0;
     for cut in [false, false, true] {
         assert_eq!(tick(&mut w, cut).state.cut_off.len(), 1);
@@ -156,10 +157,10 @@ fn any_state() -> impl Strategy<Value = TargetState> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever is said: who is struck is contradicted, target by target, by two thirds of the others; and the verdicts are
-    /// those of a world in which he knows himself that he is cut off.
+    /// For any votes: an excluded prober is contradicted on each target by two thirds of the others, and the verdicts
+    /// are the same as if it had reported being cut off itself.
     #[test]
-    fn a_prober_is_struck_only_by_a_quorum(
+    fn prober_is_excluded_only_by_a_quorum(
         votes in prop::collection::vec(any_state(), 8 * 18), blind in prop::collection::btree_set(0_u16..8, 0..4),
     ) {
         let fleet = payroll();

@@ -1,5 +1,5 @@
-//! The electorate's rule (I15), doubt and all-down, over the example fleet: every subset of dead providers and dead
-//! probers, liars, cut-off groups, stalls; and a weaker rule that the same checker must catch.
+//! The quorum rule (I15), the mass-failure hold and all-down, on the example fleet. Covers every subset of dead
+//! providers and dead probers, lying probers, cut-off groups and stalls, and checks that a weaker rule is caught.
 
 use crate::support::{allow_all, at, payroll};
 use proptest::prelude::*;
@@ -9,17 +9,17 @@ use tidegate_planner::health::{Judgement, Quorum, assigned, judge, judge_by, tel
 
 const INTERVAL: u64 = 500;
 
-/// One run of judgements, each remembering the last.
+/// A sequence of evaluations, each using the state from the previous one.
 struct Run {
     fleet: Fleet,
     rule: Quorum,
     mask: Mask,
-    /// Laid into every view.
+    /// Added to every view.
     drains: Vec<Drain>,
     state: State,
 }
 impl Run {
-    /// A fleet that has been well for a while.
+    /// A fleet that has been healthy for a while.
     fn well(fleet: Fleet) -> Self {
         Self::by(Quorum::RULE, fleet)
     }
@@ -27,7 +27,7 @@ impl Run {
         let mask = allow_all(&fleet);
         let mut run = Self { fleet, rule, mask, drains: Vec::new(), state: State::default() };
         let first = run.judge(&crate::support::all_well(&run.fleet, at(0)), 0);
-        assert!(first.endpoints.iter().all(|e| e.health == Health::Healthy), "start-up is not slow");
+        assert!(first.endpoints.iter().all(|e| e.health == Health::Healthy), "start-up has no recovery delay");
         run
     }
     fn judge(&mut self, view: &View, now: u64) -> Judgement {
@@ -40,7 +40,7 @@ impl Run {
         self.state.recent_downs.clone_from(&j.recent_downs);
         j
     }
-    /// The same world seen afresh every probe period from `from` to `to`; the last judgement.
+    /// Evaluates fresh reports every probe period from `from` to `to`, and returns the last result.
     fn lasting(&mut self, from: u64, to: u64, view: impl Fn(&Fleet, Mono) -> View) -> Judgement {
         let mut now = from;
         loop {
@@ -54,14 +54,14 @@ impl Run {
     }
 }
 
-/// The world of a table row.
+/// The failures in one table row.
 #[derive(Debug, Clone, Default)]
 struct World {
-    /// Dead with everything placed there.
+    /// Providers that are dead, along with their vantages.
     dead: BTreeSet<ProviderIx>,
-    /// Dead probers besides.
+    /// Additional dead probers.
     silent: BTreeSet<VantageIx>,
-    /// Reports the contrary of what it sees.
+    /// A prober that reports the opposite of what it sees.
     liar: Option<VantageIx>,
 }
 impl World {
@@ -80,7 +80,7 @@ impl World {
         }
         view
     }
-    /// The rule of the electorate, written down a second time: can the loss of `accused` be told?
+    /// An independent implementation of the quorum rule: whether the loss of `accused` is detectable.
     fn can_be_told(&self, fleet: &Fleet, accused: ProviderIx) -> bool {
         let outside: Vec<VantageIx> = (0..fleet.vantages.len())
             .map(VantageIx::from)
@@ -98,7 +98,7 @@ fn clouds(fleet: &Fleet) -> Vec<ProviderIx> {
     ["aws", "azure", "gcp"].iter().map(|p| crate::support::provider(fleet, p)).collect()
 }
 
-/// I15: a provider is Down exactly where it is dead and the rule can tell; nothing alive is ever Down.
+/// I15: a provider is Down exactly when it is dead and that is detectable. Nothing alive is ever Down.
 fn check(fleet: &Fleet, world: &World, j: &Judgement) -> Result<(), String> {
     for p in clouds(fleet) {
         let expected = world.dead.contains(&p) && world.can_be_told(fleet, p);
@@ -111,10 +111,10 @@ fn check(fleet: &Fleet, world: &World, j: &Judgement) -> Result<(), String> {
         let dead = world.dead.contains(&fleet.provider_of(e.region));
         let down = j.endpoints[i].health == Health::Down || j.regions[e.region.at()].0 == Health::Down;
         if down && !dead {
-            return Err(format!("{} lives and is called Down", e.name));
+            return Err(format!("{} is alive but marked Down", e.name));
         }
         if !down && dead && world.can_be_told(fleet, fleet.provider_of(e.region)) {
-            return Err(format!("{} is dead, its provider is told, and it is {:?}", e.name, j.endpoints[i].health));
+            return Err(format!("{} is dead and its provider's outage is detectable, but it is {:?}", e.name, j.endpoints[i].health));
         }
     }
     Ok(())
@@ -177,7 +177,8 @@ fn one_cloud_dead_and_another_cut_off_can_both_be_told() {
         if dead == cut {
             continue;
         }
-        // Nobody reaches the cut-off cloud; its own vantages still gossip, say that all fails, and reach no reference.
+        // The cut-off cloud is unreachable. Its own vantages still gossip, report everything failing, and reach no
+        // reference.
         let j = Run::well(fleet.clone()).lasting(1_000, 2_000, |fleet, now| {
             let mut view = crate::support::dead_providers(fleet, now, &[dead]);
             for report in view.reports.iter_mut().flatten() {
@@ -204,7 +205,7 @@ fn one_cloud_dead_and_another_cut_off_can_both_be_told() {
     }
 }
 
-/// The same checker, rules that are weaker by one number each: it must find them out.
+/// The same checker must catch rules that are each weaker in one parameter.
 #[test]
 fn a_weaker_rule_is_caught() {
     let fleet = payroll();
@@ -221,8 +222,9 @@ fn a_weaker_rule_is_caught() {
     worlds.extend(lies);
     let rule = Quorum::RULE;
     assert!(!caught(rule, &worlds), "the rule itself passes");
-    assert!(caught(Quorum { eligible: (0, 1), ..rule }, &worlds), "any part of the electorate");
-    // In the example fleet half of an electorate always spans two providers; where the outside holds more, it does not.
+    assert!(caught(Quorum { eligible: (0, 1), ..rule }, &worlds), "any fraction of the voters");
+    // In the example fleet, half of the voters always span two providers. With more vantages in one provider, they do
+    // not.
     let mut lopsided = fleet.clone();
     for v in 2..6 {
         lopsided.vantages[v].region = lopsided.vantages[7].region;
@@ -231,14 +233,14 @@ fn a_weaker_rule_is_caught() {
     assert!(check(&lopsided, &one, &play(rule, &lopsided, &one)).is_ok());
     assert!(check(&lopsided, &one, &play(Quorum { providers: 1, ..rule }, &lopsided, &one)).is_err(), "one provider");
     let weak = Quorum { agreeing: (1, 8), providers: 1, ..rule };
-    assert!(caught(weak, &worlds), "one voice of eight");
+    assert!(caught(weak, &worlds), "one vote of eight");
 }
 
 #[test]
 fn a_group_cut_off_that_calls_everything_down_moves_nothing() {
     let fleet = payroll();
     for provider in 0..fleet.providers.len() {
-        // Worst case: it still reaches the references, and believes in itself.
+        // Worst case: the group still reaches the references, and considers itself reliable.
         let j = Run::well(fleet.clone()).lasting(1_000, 4_000, |fleet, now| {
             crate::support::view_of(fleet, now, |v, _| {
                 let inside = fleet.provider_of(fleet.vantages[v.at()].region).at() == provider;
@@ -261,8 +263,8 @@ fn a_stall_of_everything_holds_and_comes_back() {
     assert!(back.endpoints.iter().all(|e| e.health == Health::Healthy));
 }
 
-/// Probers of two clouds start again and have seen nothing yet: they do not outvote those who get answers. What was never
-/// known to be well is not made so by few.
+/// Probers in two clouds restart and have seen nothing yet. They do not outvote those that get responses, but those few
+/// cannot make a new endpoint Healthy either.
 #[test]
 fn probers_that_have_seen_nothing_hide_no_place() {
     let fleet = payroll();
@@ -317,7 +319,7 @@ fn everything_down_waits_one_probe_period_and_goes_at_once() {
 fn mass_action_needs_agreement_beyond_doubt() {
     let mut run = Run::well(payroll());
     let two = [crate::support::provider(&run.fleet, "aws"), crate::support::provider(&run.fleet, "azure")];
-    // Both vantages of one place see everything well: a quorum accuses, but not each provider agrees.
+    // Both vantages of one provider see everything healthy, so there is a quorum but not agreement from every provider.
     let world = |fleet: &Fleet, now: Mono| {
         crate::support::view_of(fleet, now, |v, e| {
             let fails = two.contains(&fleet.provider_of(fleet.endpoints[e.at()].region));
@@ -329,9 +331,9 @@ fn mass_action_needs_agreement_beyond_doubt() {
     for (e, h) in run.fleet.endpoints.iter().zip(&held.endpoints) {
         let accused = two.contains(&run.fleet.provider_of(e.region));
         assert_eq!(h.health, if accused { Health::Unknown } else { Health::Healthy });
-        assert!(!accused || h.since == at(1_000), "doubt does not move `since`");
+        assert!(!accused || h.since == at(1_000), "the hold does not change `since`");
     }
-    // One provider's loss is less than half: there the same quorum is enough, at once.
+    // One provider is less than half of the capacity, so the same quorum is enough immediately.
     let mut run = Run::well(payroll());
     let one = run.lasting(1_000, 1_000, |fleet, now| {
         crate::support::view_of(fleet, now, |v, e| {
@@ -340,7 +342,7 @@ fn mass_action_needs_agreement_beyond_doubt() {
         })
     });
     assert_eq!(one.providers[two[0].at()].0, Health::Down);
-    // Beyond doubt, two providers fall: one eligible vantage may dissent, and the silent do not count.
+    // With a strong vote, two providers go Down. One eligible vantage may dissent, and silent ones do not count.
     let mut run = Run::well(payroll());
     let both = run.lasting(1_000, 1_500, |fleet, now| {
         let mut view = crate::support::dead_providers(fleet, now, &two);
@@ -350,8 +352,8 @@ fn mass_action_needs_agreement_beyond_doubt() {
     assert!(two.iter().all(|p| both.providers[p.at()].0 == Health::Down) && both.doubted.is_empty());
 }
 
-/// AWS is a third of the payroll fleet, and a plain quorum is enough to call it Down; of what is left to serve from
-/// when another cloud is drained or policy denies the others' laws it is more than half.
+/// AWS is a third of the payroll fleet, so a plain quorum is enough to mark it Down. If another cloud is drained or
+/// policy denies other jurisdictions, it is more than half of the usable capacity.
 #[test]
 fn places_that_cannot_serve_are_no_part_of_what_is_left() {
     let accused = |fleet: &Fleet, now: Mono| {
@@ -376,7 +378,7 @@ fn places_that_cannot_serve_are_no_part_of_what_is_left() {
     let gcp = |run: &Run| Scope::Provider(crate::support::provider(&run.fleet, "gcp"));
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), None, None)]), doubted);
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), Some(ServiceIx(0)), None)]), doubted);
-    // of another service, or over
+    // A drain of another service, or an expired one, has no effect.
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), Some(ServiceIx(1)), None)]), acted);
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), None, Some(Wall(0)))]), acted);
     let deny = |run: &mut Run, laws: &[&str]| {
@@ -384,7 +386,7 @@ fn places_that_cannot_serve_are_no_part_of_what_is_left() {
     };
     assert_eq!(health(&|run| deny(run, &["US", "NL", "BE"])), doubted);
     assert_eq!(health(&|run| deny(run, &["SG"])), acted);
-    // what is drained may still carry: losing most of all places is a mass as it ever was
+    // A drained region may still carry traffic, so losing most of the total capacity is still a mass failure.
     let mut run = Run::well(payroll());
     run.fleet.regions[0].capacity = crate::support::rps(80_000);
     run.drains = vec![drain(Scope::Region(RegionIx(0)), None, None)];
@@ -436,7 +438,7 @@ fn a_down_region_takes_its_well_endpoints_along_and_gives_them_back() {
 fn doubt_ends_when_the_earlier_downs_leave_the_window() {
     let mut run = Run::well(payroll());
     let (aws, azure) = (crate::support::provider(&run.fleet, "aws"), crate::support::provider(&run.fleet, "azure"));
-    // AWS is dead beyond doubt. Azure is accused by a quorum, against the word of the place outside.
+    // AWS is dead by a strong vote. Azure is voted down by a quorum, but the non-cloud vantages disagree.
     let world = move |both: bool| {
         move |fleet: &Fleet, now: Mono| {
             crate::support::view_of(fleet, now, |v, e| {
@@ -472,7 +474,7 @@ fn slow_is_degraded_at_once_and_healthy_later() {
     assert_eq!((j.endpoints[0].health, j.regions[0].0), (Health::Healthy, Health::Healthy));
 }
 
-/// To every rule a target that is well but for its user path is slow: who says it changes words alone.
+/// All rules treat a failing user path as slow. Only the evidence message differs.
 #[test]
 fn a_user_path_counts_as_slow_and_says_so() {
     let by = |gray: fn(VantageIx) -> TargetState| {
@@ -494,7 +496,7 @@ fn a_user_path_counts_as_slow_and_says_so() {
         assert_eq!(j.endpoints[0].health, Health::Degraded);
         for accused in [endpoint, region] {
             let said = of(&j, accused);
-            let expected = format!("; the health path answers and the user path does not, or slowly, {words}");
+            let expected = format!("; the health check passes but the user path fails or is slow {words}");
             assert!(said.starts_with("7 of 7 vantages eligible, 7 agree") && said.ends_with(&expected), "{said}");
         }
     }
@@ -526,7 +528,7 @@ fn what_the_example_fleet_can_tell() {
     alone.vantages.retain(|v| fleet.provider_of(v.region) == aws);
     let can = tellable(&alone);
     assert!(!can.providers[0].1 && !can.providers[1].1 && !can.regions[0].1);
-    assert_eq!(can.providers[3], (ProviderIx(3), true, "no endpoint stands there".to_owned()));
+    assert_eq!(can.providers[3], (ProviderIx(3), true, "it has no endpoints".to_owned()));
 }
 
 #[test]
@@ -562,7 +564,8 @@ fn any_state() -> impl Strategy<Value = TargetState> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever one vantage says, and whoever else is silent: nothing alive is Down, nothing dead is Healthy.
+    /// Whatever one vantage reports, and whichever others are silent, nothing alive is Down and nothing dead is
+    /// Healthy.
     #[test]
     fn one_liar_makes_no_verdict(
         liar in 0_u16..8, silent in prop::collection::btree_set(0_u16..8, 0..7), dead in 0_usize..8,
@@ -585,9 +588,9 @@ proptest! {
         }
     }
 
-    /// Any votes: before `wake` the same view and the own memory give the same judgement.
+    /// For any votes, evaluating the same view again before `wake` gives the same result.
     #[test]
-    fn judging_again_changes_nothing(
+    fn repeated_evaluation_changes_nothing(
         votes in prop::collection::vec(any_state(), 8 * 18), early in prop::collection::vec(any_state(), 8 * 18),
         silent in prop::collection::btree_set(0_usize..8, 0..5), later in 0_u64..400,
     ) {
@@ -611,7 +614,7 @@ proptest! {
         prop_assert_eq!(first.wake, again.wake);
     }
 
-    /// No quorum either way: Unknown, never a flip, and nothing is lost by it.
+    /// Without a quorum the verdict is Unknown. It never flips, and nothing is removed.
     #[test]
     fn unknown_holds(a in 0_usize..8, b in 0_usize..8, state in any_state()) {
         let mut run = Run::well(payroll());
@@ -620,7 +623,7 @@ proptest! {
             view.reports[s] = None;
         }
         let j = run.judge(&view, 1_000);
-        // The few who are left may keep well what they see answer; they can accuse nobody.
+        // The few remaining voters may keep a responding endpoint Healthy, but cannot mark anything unhealthy.
         let answers = matches!(state, TargetState::Ok | TargetState::Slow | TargetState::UserPath);
         prop_assert!(answers || j.endpoints.iter().all(|e| e.health == Health::Unknown));
         prop_assert!(j.endpoints.iter().all(|e| matches!(e.health, Health::Healthy | Health::Unknown)));

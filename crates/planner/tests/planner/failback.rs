@@ -1,5 +1,5 @@
-//! After an outage everything comes back: whatever the demand was meanwhile, however often something else moved, the
-//! shares from before stand again, and what keeps them is a reason that was told.
+//! Failback after an outage: the earlier shares are restored whatever the demand was and whatever else moved meanwhile,
+//! and any delay has a reported reason.
 
 use crate::support::*;
 use crate::world::World;
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use tidegate_domain::*;
 
-/// Every class's demand by this many per cent of what all clouds but AWS may carry.
+/// Scales all demand to `percent` of what the clouds other than AWS can carry.
 fn raise(w: &mut World, percent: u64) {
     let aws = provider(&w.fleet, "aws");
     let left = w.fleet.regions.iter().filter(|r| r.provider != aws);
@@ -25,7 +25,7 @@ fn weights(w: &World) -> Vec<Vec<Weight>> {
     w.plan().splits.iter().map(|s| s.weights.clone()).collect()
 }
 
-/// What differs from the weights `then`, and what each such split waits for.
+/// Describes each split whose weights differ from `then`, and what it is waiting for.
 fn missing(w: &World, then: &[Vec<Weight>]) -> Vec<String> {
     let mut missing = Vec::new();
     for (i, s) in w.plan().splits.iter().enumerate().filter(|(i, s)| s.weights != then[*i]) {
@@ -36,7 +36,7 @@ fn missing(w: &World, then: &[Vec<Weight>]) -> Vec<String> {
     missing
 }
 
-/// The shipped fleet with the demo's times.
+/// The shipped fleet with the demo's timings.
 fn brisk() -> World {
     let mut fleet = shipped();
     fleet.rules.min_residency = Millis(20_000);
@@ -73,8 +73,8 @@ fn the_old_shares_stand_again_after_an_outage_under_raised_demand() {
     }
 }
 
-/// Random outages, demands, drains and restarts of the server: once everything is well and has settled, the shares from
-/// before stand again.
+/// After random outages, demand changes, drains and server restarts, the earlier shares are restored once everything is
+/// healthy and has settled.
 #[test]
 fn whatever_happened_the_old_shares_stand_again() {
     let config = Config { cases: 64, failure_persistence: None, max_shrink_iters: 200, ..Config::default() };
@@ -111,7 +111,7 @@ fn whatever_happened_the_old_shares_stand_again() {
 fn a_restart_in_mid_failback_changes_nothing_about_its_end() {
     let mut fleet = shipped();
     fleet.rules.min_residency = Millis(20_000);
-    // so little cheaper that a return is worth nothing by itself
+    // Make the price difference so small that a return would not pay off by itself.
     for region in &mut fleet.regions {
         region.cost_per_million.0 += 10_000;
     }
@@ -132,11 +132,11 @@ fn a_restart_in_mid_failback_changes_nothing_about_its_end() {
         let ours = w.report().moves.iter().filter(|m| m.class == eu && m.kind != MoveKind::Safety);
         let before = steps.len();
         steps.extend(ours.map(|m| (w.clock, m.share.get())));
-        // after its first step: a ramp is under way, the region is neither empty nor filled
+        // Restart after the first step, while the ramp is running and the region is partly filled.
         if restarts == 0 && steps.len() > before {
             restarts += 1;
             w.restart();
-            // nothing is known for a moment
+            // For a moment there are no reports.
             w.clock += 500;
             let mut input = w.input();
             input.view.reports.iter_mut().for_each(|r| *r = None);

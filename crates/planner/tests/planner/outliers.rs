@@ -1,5 +1,5 @@
-//! Single endpoints that the edges find worse than their siblings: who is left out alone, for how long, and what it is not:
-//! a reason to leave the place.
+//! Outlier detection: which endpoints are ejected and for how long, and that an outlier never moves traffic away from
+//! its region.
 
 use crate::support::*;
 use crate::world::World;
@@ -9,7 +9,7 @@ use tidegate_planner::why;
 
 const AWS: &str = "aws/eu-central-1";
 
-/// The example's places with so many endpoints each.
+/// The example fleet with this many endpoints per region.
 fn fleet(endpoints: usize) -> Fleet {
     let mut fleet = payroll();
     for place in fleet.endpoints.clone().into_iter().step_by(2) {
@@ -22,7 +22,7 @@ fn fleet(endpoints: usize) -> Fleet {
     fleet
 }
 
-/// What three edges measured there: requests and failures of each.
+/// The statistics of three edges for a region, from each edge's (requests, failures).
 fn row(fleet: &Fleet, place: &str, edges: [(u64, u64); 3]) -> Traffic {
     let rate = |(issued, errors): &(u64, u64)| Traffic::rate(*issued, *errors);
     let count = |of: &dyn Fn(Bps) -> bool| edges.iter().filter(|e| e.0 > 0 && of(rate(e))).count() as u32;
@@ -43,7 +43,8 @@ fn row(fleet: &Fleet, place: &str, edges: [(u64, u64); 3]) -> Traffic {
     }
 }
 
-/// Edges measure this of an endpoint in AWS's first region, and that of its siblings together; other places are well.
+/// Sets the edge statistics of one endpoint in AWS's first region, and of its siblings together. Other regions are
+/// healthy.
 fn measure(w: &mut World, at: usize, own: [(u64, u64); 3], siblings: [(u64, u64); 3]) -> EndpointIx {
     let endpoint = endpoints_in(&w.fleet, region(&w.fleet, AWS))[at];
     w.endpoints.push(EndpointTraffic { endpoint, traffic: row(&w.fleet, AWS, own) });
@@ -55,7 +56,7 @@ fn health(w: &World, endpoint: EndpointIx) -> Health {
     w.state.endpoints[endpoint.at()].health
 }
 
-/// What every plan keeps while one endpoint is accused: the weights, and every verdict on a place.
+/// Asserts that the weights and all region and provider verdicts are unchanged by an outlier.
 fn assert_place_stays(w: &World, before: &Plan) {
     assert_eq!(w.plan().splits, before.splits);
     assert!(w.state.blamed.is_empty());
@@ -74,7 +75,7 @@ fn who_is_left_out_alone() {
         ("one edge of three", [(100, 60), (100, 0), (100, 0)], well, Health::Healthy),
         ("one edge alone", [(100, 100), (0, 0), (0, 0)], well, Health::Healthy),
         ("two edges", [(100, 100), (100, 100), (0, 0)], well, Health::Down),
-        ("its siblings err as well", [(100, 30); 3], [(300, 30); 3], Health::Degraded),
+        ("its siblings have errors too", [(100, 30); 3], [(300, 30); 3], Health::Degraded),
         ("nobody measured its siblings", [(100, 100); 3], [(0, 0); 3], Health::Healthy),
     ];
     for (what, own, siblings, expected) in cases {
@@ -85,7 +86,7 @@ fn who_is_left_out_alone() {
         w.tick(500);
         assert_eq!(health(&w, endpoint), expected, "{what}");
         if siblings[0].1 > 0 {
-            // Then it is the place, as ever.
+            // The failure is then attributed to the region.
             assert_eq!((w.state.outliers.len(), w.state.blamed.len()), (0, 1), "{what}");
             continue;
         }
@@ -131,7 +132,7 @@ fn it_is_tried_again_after_a_minute_and_later_each_time() {
                 assert!(w.clock < start + 500_000);
             }
             let took = w.clock - start;
-            // What failed outright takes the slow way up besides.
+            // An endpoint that was Down also has the recovery delay.
             assert!((hold..=hold + 5_500).contains(&took), "{took} ms, not {hold}");
             assert_eq!(health(&w, endpoint), Health::Healthy);
         }
@@ -156,7 +157,7 @@ fn two_of_four_are_left_and_the_third_is_the_place() {
     assert_eq!(health(&w, third), Health::Healthy);
 }
 
-/// Who errs now and then is better than nobody.
+/// An endpoint with intermittent errors is better than none.
 #[test]
 fn it_serves_again_when_its_siblings_are_dead() {
     let mut w = World::settled(fleet(2));
@@ -184,16 +185,17 @@ fn what_the_probers_see_too_is_back_when_they_see_it_well() {
     while health(&w, endpoint) == Health::Down {
         w.tick(500);
     }
-    assert!(w.clock - start <= 5_500, "the slow way up, and no trial");
+    assert!(w.clock - start <= 5_500, "only the recovery delay applies, not the ejection time");
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever the edges say of single endpoints: who is left out anew is by the rule, written down again; no region or
-    /// provider changes by it, no place loses more than half; the plan has no fault at any step, and judging again finds the same.
+    /// For any endpoint statistics: each new ejection satisfies an independent statement of the rule, no region or
+    /// provider goes Down, no region loses more than half of its endpoints, every plan passes the linter, and
+    /// evaluating again gives the same result.
     #[test]
-    fn an_outlier_needs_its_rule(
+    fn ejection_requires_all_outlier_conditions(
         rounds in prop::collection::vec(
             (
                 prop::collection::btree_map(0_usize..4, prop::collection::vec((0_u64..120, 0_u64..120), 3), 0..4),
@@ -231,7 +233,7 @@ proptest! {
             let again = tidegate_planner::cycle(&CycleInput { state: output.state.clone(), ..input });
             prop_assert_eq!(&again.state.outliers, &output.state.outliers);
             prop_assert_eq!(again.state.plan, output.state.plan);
-            // Two dead of four are no region's fall, and what the edges say of one endpoint adds nothing.
+            // Two dead endpoints of four do not take a region down, and outlier statistics add nothing to that.
             prop_assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down));
         }
     }

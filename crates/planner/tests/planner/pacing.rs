@@ -1,5 +1,5 @@
-//! Who waits for whom: what moves or flickers elsewhere stops neither a drain nor an economic move; what goes where they
-//! would go does, for a time that is bounded.
+//! Which moves wait for which. Moves or flapping elsewhere delay neither a drain nor an economic move; activity at
+//! their destination does, for a bounded time.
 
 use crate::support::*;
 use crate::world::World;
@@ -22,7 +22,7 @@ fn brisk() -> World {
     World::settled(fleet)
 }
 
-/// `azure/westeurope` becomes the cheapest by far: the class eu wants 60 % there.
+/// Makes `azure/westeurope` by far the cheapest region, so that class eu wants 60% there.
 fn make_azure_cheap(w: &mut World) {
     let at = region(&w.fleet, "azure/westeurope");
     w.fleet.regions[at.at()].cost_per_million = PicoDollars(10);
@@ -48,7 +48,7 @@ fn an_endpoint_that_flickers_starves_no_drain() {
             let moved = w.provider_share("payroll/eu", "edge-de", "aws") < 6_000;
             began = began.or(moved.then_some(w.clock - asked));
         }
-        // where it would go something does flicker: it waits, says so, and not for ever
+        // If its destination is flapping, the drain waits and reports that, but not forever.
         assert_eq!(waited, !elsewhere, "{place}");
         let most = if elsewhere { 250 } else { 3 * w.fleet.rules.settle.0 + 250 };
         assert!(began.is_some_and(|ms| ms <= most), "{place}: began after {began:?}");
@@ -67,7 +67,7 @@ fn a_half_dead_or_flickering_place_elsewhere_stops_no_economic_move() {
         let ours = endpoints_in(&w.fleet, place);
         let look = |w: &mut World| {
             let fails = flickers(w.clock + 250, 6_000);
-            // two of three are dead and the region with them: the third answers all the time
+            // Two of three endpoints are dead, and so is the region. The third responds throughout.
             let dead = |e: usize| match half_dead {
                 true => ours[..2].iter().any(|o| o.at() == e),
                 false => ours[0].at() == e && fails,
@@ -111,8 +111,8 @@ fn all_down_falls_back_to_the_plan_of_the_last_minute() {
     make_azure_cheap(&mut w);
     (0..400).for_each(|_| look(&mut w));
     let then = w.split("payroll/eu", "edge-de").weights.clone();
-    assert_ne!(old, then, "an economic move has changed the shares long ago");
-    // half of it goes first, which moves the weights, then the rest
+    assert_ne!(old, then, "an economic move changed the shares long ago");
+    // One provider fails first, which moves the weights, and then the rest.
     let aws = provider(&w.fleet, "aws");
     let fleet = w.fleet.clone();
     let first = |e: usize| fleet.provider_of(fleet.endpoints[e].region) == aws;
@@ -146,14 +146,14 @@ fn a_restore_returns_where_only_economic_moves_are_denied() {
     assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 0);
     w.intents.drains.clear();
     w.run(60_000);
-    assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 0, "by itself it may not");
+    assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 0, "it may not return without a restore");
     w.intents.restores.push(Restore { scope: place, service: None, at: w.wall() });
     w.run(60_000);
     assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 10_000);
 }
 
-/// A provider's share is counted without what is leaving it: its other regions take that, and no other provider gets more than
-/// the class allows while they have room.
+/// A provider's share excludes the load that is leaving it. Its other regions take that load, and while they have
+/// headroom no other provider exceeds the class's limit.
 #[test]
 fn what_leaves_a_gray_region_may_stay_with_its_provider() {
     let mut w = World::settled(payroll());

@@ -1,4 +1,4 @@
-//! A cut gossip: who is lost at once beside places that are well.
+//! Gossip partitions: probers that are lost at the same time while their regions are healthy.
 
 use crate::support::*;
 use crate::world::World;
@@ -7,7 +7,7 @@ use tidegate_planner::cycle;
 
 const WEEK: u64 = 7 * 86_400_000;
 
-/// Who is found lost behind a cut, by name, when these were lost so many milliseconds ago.
+/// The names of the probers found to be partitioned, given how many milliseconds ago each was lost.
 fn cut(w: &mut World, lost: &[(&str, u64)]) -> Vec<String> {
     let mut input = w.input();
     let member = |(name, ago): &(&str, u64)| LostMember {
@@ -44,7 +44,7 @@ fn who_is_lost_one_by_one_is_no_cut() {
     }
 }
 
-/// A cut stands as long as two of those are lost, however long; who dies later is no part of it.
+/// A partition lasts as long as two of its probers are still lost. A prober that dies later is not part of it.
 #[test]
 fn a_cut_lasts_as_long_as_it_does() {
     let mut w = World::settled(payroll());

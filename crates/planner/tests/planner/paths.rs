@@ -1,5 +1,4 @@
-//! Regions that are not reached from one side: whose weights go, whose stay, when it is over, and that one prober moves
-//! nothing.
+//! Path failures: whose weights move, whose stay, when the failure ends, and that a single prober moves nothing.
 
 use crate::support::{group, payroll, provider, region, vantage};
 use crate::world::World;
@@ -7,7 +6,7 @@ use proptest::prelude::*;
 use tidegate_domain::*;
 use tidegate_planner::{health, why};
 
-/// These probers lose sight of a region.
+/// Makes a region unreachable for these probers.
 fn blind(w: &mut World, who: &[&str], place: &str) {
     let r = region(&w.fleet, place);
     w.blind = who.iter().map(|v| (vantage(&w.fleet, v), r)).collect();
@@ -27,7 +26,7 @@ fn who_stands_near_whom() {
     };
     assert_eq!(names(&fleet, "edge-de"), ["aws-1", "outside-1", "outside-2"]);
     assert_eq!(names(&fleet, "edge-us"), ["aws-2", "azure-2", "gcp-2"]);
-    // nobody stands under its law: those of its area
+    // With no prober in the group's jurisdiction, those in its area are used.
     let edge = group(&fleet, "edge-de");
     fleet.groups[edge.at()].jurisdiction = Jurisdiction::new("FR").unwrap();
     assert_eq!(names(&fleet, "edge-de"), ["aws-1", "azure-1", "gcp-1", "outside-1", "outside-2"]);
@@ -45,13 +44,13 @@ fn only_the_clients_of_that_side_move_and_in_one_step() {
     }
     assert_eq!(shares(&w, "edge-us"), others);
     let (r, state) = (region(&w.fleet, "aws/eu-central-1"), &w.last.as_ref().unwrap().1.state);
-    assert_eq!(state.regions[r.at()].0, Health::Healthy, "no verdict for all");
-    let text = "not reached from here: 2 of 2 probers near these clients see it failing, 5 of 5 elsewhere see it well";
+    assert_eq!(state.regions[r.at()].0, Health::Healthy, "there is no global verdict");
+    let text = "not reached from here: 2 of 2 probers near these clients see it failing, 5 of 5 elsewhere see it healthy";
     let eu = w.report().moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
     assert_eq!((eu.kind, why::sentence(&eu.cause, &w.fleet).as_str()), (MoveKind::Safety, text));
     let found: Vec<String> = why::findings(state, &w.fleet).into_iter().map(|f| f.name).collect();
     assert_eq!(found, ["from edge-de to aws/eu-central-1", "from outside to aws/eu-central-1"]);
-    // It lasts, and nothing twitches.
+    // The plan stays stable while the failure lasts.
     let stood = w.plan().clone();
     w.run(30_000);
     assert_eq!(*w.plan(), stood);
@@ -98,7 +97,7 @@ fn what_is_no_path_failure() {
         w.run(5_000);
         assert_eq!(*w.plan(), stood, "{what}");
     }
-    // It is told of a cloud, but moves nobody.
+    // A failure from one cloud is reported, but moves no traffic.
     let mut w = World::settled(payroll());
     blind(&mut w, &["azure-1", "azure-2"], "aws/eu-central-1");
     w.tick(500);
@@ -110,7 +109,7 @@ fn a_side_that_reaches_nothing_moves_nothing() {
     let mut w = World::settled(payroll());
     let stood = w.plan().clone();
     let near = health::near(&w.fleet, group(&w.fleet, "edge-de"));
-    // two thirds of all places: the probers are not struck, but every place of the class is away
+    // Too few regions for the probers to be excluded, but every region of the class is unreachable.
     let places = ["aws/eu-central-1", "azure/westeurope", "gcp/europe-west4", "gcp/europe-west1"];
     w.blind = places.iter().flat_map(|p| near.iter().map(|v| (*v, region(&w.fleet, p)))).collect();
     w.run(5_000);
@@ -131,16 +130,16 @@ fn the_linter_wants_what_the_planner_does() {
     };
     let faults = w.try_tick(500);
     assert_eq!(w.state.plan, stood);
-    assert!(faults.iter().any(|f| f.what.contains("is not reached from there and carries")), "{faults:#?}");
+    assert!(faults.iter().any(|f| f.what.contains("is unreachable from this group but has weight")), "{faults:#?}");
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whoever loses sight of whatever: the linter finds no fault, a path stands only by the rule, written down again here,
-    /// and places lose weight only in splits whose side does not reach them, or where something is Down.
+    /// For any set of lost paths: the linter finds no violation, each path failure satisfies an independent statement
+    /// of the rule, and a region loses weight only in splits that cannot reach it or when something is Down.
     #[test]
-    fn a_path_fails_only_by_its_rule(
+    fn path_failure_requires_all_conditions(
         lost in prop::collection::btree_set((0_u16..8, 0_u16..9), 0..30), steps in prop::collection::vec(any::<u8>(), 1..6),
     ) {
         let mut w = World::settled(payroll());
@@ -166,7 +165,7 @@ proptest! {
                 prop_assert!(failing >= 2 && failing * 3 >= near.len() * 2 && well * 3 >= far.len() * 2, "{path:?}");
                 prop_assert!(output.state.regions[path.to.at()].0 != Health::Down);
             }
-            // No split loses weight for it but those of its side.
+            // Only the splits on the failing side lose weight.
             for m in output.report.moves.iter().filter(|m| matches!(m.cause, Reason::NotReached { .. })) {
                 let side = output.state.paths.iter().any(|p| p.from == PathFrom::Group(m.group));
                 prop_assert!(side, "{m:?}");
@@ -175,7 +174,7 @@ proptest! {
     }
 }
 
-/// After an outage the probers find a place well one after the other: those near some clients may be the last.
+/// After an outage, probers see a region recover one after another, and those near some clients may be the last.
 #[test]
 fn a_place_that_comes_back_is_no_failed_path() {
     for late_ms in [500, 1_500, 3_000] {
@@ -195,7 +194,7 @@ fn a_place_that_comes_back_is_no_failed_path() {
     }
 }
 
-/// A group's edges find `per_mille` of their requests failing in Frankfurt, and none in Amsterdam.
+/// Statistics in which a group's edges see `per_mille` of their requests fail in Frankfurt, and none in Amsterdam.
 fn failing_requests(fleet: &Fleet, per_mille: u64) -> Vec<Traffic> {
     let row = |place: &str, errors: u64| Traffic {
         service: ServiceIx(0),
@@ -215,7 +214,7 @@ fn failing_requests(fleet: &Fleet, per_mille: u64) -> Vec<Traffic> {
     vec![row("aws/eu-central-1", 3 * per_mille), row("azure/westeurope", 0)]
 }
 
-/// Who does not get there must not speak against the place: others are served well by it.
+/// Errors from a group that cannot reach a region must not count against it, since it serves other groups well.
 #[test]
 fn requests_of_a_group_that_does_not_reach_a_place_are_no_blame() {
     let mut w = World::settled(payroll());
@@ -229,14 +228,14 @@ fn requests_of_a_group_that_does_not_reach_a_place_are_no_blame() {
         assert_eq!((state.blamed.as_slice(), state.regions[place.at()].0), (&[][..], Health::Healthy));
     }
     assert_eq!(shares(&w, "edge-us"), us);
-    // The way is found again, and what fails now fails for those who get there.
+    // The path recovers, so the remaining errors now count against the region.
     w.blind.clear();
     w.run(10_000);
     let state = &w.last.as_ref().unwrap().1.state;
     assert!(state.paths.is_empty() && state.blamed.len() == 1, "{:?} {:?}", state.paths, state.blamed);
 }
 
-/// The next cycle, in which these are not heard again: their last word stands as it was.
+/// Runs the next cycle without new reports from the `silent` vantages. Their last reports stay in the view.
 fn tick_without(w: &mut World, ms: u64, silent: &[&str]) -> (usize, usize) {
     let old = w.last.as_ref().unwrap().0.view.reports.clone();
     w.clock += ms;
@@ -253,7 +252,7 @@ fn tick_without(w: &mut World, ms: u64, silent: &[&str]) -> (usize, usize) {
     (w.state.paths.iter().filter(|p| p.to == to).count(), suspected.count())
 }
 
-/// Those elsewhere may have fallen silent just before: then the near ones are cut off rather than the place.
+/// The probers elsewhere may have just gone silent, in which case the near ones are cut off rather than the region.
 #[test]
 fn a_path_waits_for_the_word_of_those_elsewhere() {
     let far = ["aws-2", "azure-1", "azure-2", "gcp-1", "gcp-2"];
@@ -263,7 +262,7 @@ fn a_path_waits_for_the_word_of_those_elsewhere() {
         blind(&mut w, &["outside-1", "outside-2"], "aws/eu-central-1");
         w
     };
-    // They stay silent until their word is stale: nothing is found, and nothing moves.
+    // They stay silent until their reports are stale, so nothing is found and nothing moves.
     let mut w = lost();
     let stood = w.plan().clone();
     for ms in (500..=3_000).step_by(500) {
@@ -273,23 +272,23 @@ fn a_path_waits_for_the_word_of_those_elsewhere() {
         assert_eq!(tick_without(&mut w, 500, &far), nothing, "stale");
         assert_eq!(*w.plan(), stood);
     }
-    // Two of five are no half; three are.
+    // Two of five are less than half; three are enough.
     let mut w = lost();
     assert_eq!(tick_without(&mut w, 500, &far), (0, 2));
     assert_eq!(tick_without(&mut w, 500, &far[2..]), (0, 2));
     assert_eq!(tick_without(&mut w, 500, &far[3..]), group_and_cloud);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0);
-    // Who spoke last before it was lost is heard anew each second; the word counts although others are silent.
+    // New reports from enough probers confirm it, even though one stays silent.
     let mut w = lost();
     assert_eq!(tick_without(&mut w, 500, &far), (0, 2));
     assert_eq!(tick_without(&mut w, 500, &["aws-2"]), group_and_cloud);
-    // So many lose it that meanwhile nobody can tell for all: it is found nevertheless.
+    // So many probers lose it that its verdict is Unknown, but the path failure is still found.
     let mut w = World::settled(payroll());
     blind(&mut w, &["aws-2", "azure-2", "gcp-2"], "aws/eu-central-1");
     assert_eq!(tick_without(&mut w, 500, &["azure-1", "gcp-1", "outside-1", "outside-2"]), (0, 1));
     assert_eq!(w.state.regions[region(&w.fleet, "aws/eu-central-1").at()].0, Health::Unknown);
     assert_eq!(tick_without(&mut w, 500, &[]), (1, 0));
-    // A suspicion that passes is forgotten.
+    // A suspicion that ends is dropped.
     let mut w = lost();
     assert_eq!(tick_without(&mut w, 500, &far), (0, 2));
     w.blind.clear();
@@ -298,17 +297,17 @@ fn a_path_waits_for_the_word_of_those_elsewhere() {
     assert_eq!(tick_without(&mut w, 500, &far), (0, 2));
 }
 
-/// Of those elsewhere who have spoken since, two thirds must see it well, and from two providers.
+/// Of the probers elsewhere that have reported since, two thirds from two providers must see it healthy.
 #[test]
 fn a_path_is_confirmed_by_the_electorates_rule_among_those_who_spoke() {
     let near = ["aws-2", "azure-2", "gcp-2"];
     let mut w = World::settled(payroll());
     blind(&mut w, &near, "aws/eu-central-1");
-    // Four stand elsewhere. Two of one place are half, and one provider.
+    // Four probers are elsewhere. Two of them are half, but here they are in only one provider.
     assert_eq!(tick_without(&mut w, 500, &["azure-1", "gcp-1"]), (0, 1));
     assert_eq!(tick_without(&mut w, 500, &["outside-2", "gcp-1"]), (1, 0));
-    // Six stand outside the place from which this one is lost; two of them lose it too. Of four who spoke two are no two thirds,
-    // though of two providers; of six four are.
+    // Six probers are outside the failing side, and two of them lose the region too. Two healthy votes of four are not
+    // two thirds, even from two providers; four of six are.
     let mut w = World::settled(payroll());
     let to = "aws/ap-southeast-1";
     blind(&mut w, &["outside-1", "outside-2", "aws-1", "azure-1"], to);
@@ -320,7 +319,7 @@ fn a_path_is_confirmed_by_the_electorates_rule_among_those_who_spoke() {
     assert!(found(&w));
 }
 
-/// The edges may notice before the probers do: their word delays nothing.
+/// Edges may notice before the probers do, and that must not delay the path failure.
 #[test]
 fn a_path_is_found_at_once_where_the_edges_already_complain() {
     let mut w = World::settled(payroll());

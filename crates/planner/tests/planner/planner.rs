@@ -1,4 +1,4 @@
-//! What the planner promises, story by story.
+//! Scenario tests of the planner's guarantees.
 
 use crate::support::*;
 use crate::world::World;
@@ -67,7 +67,7 @@ fn recovery_waits_for_residency_and_ramps() {
         let ours = w.report().moves.iter().filter(|m| m.class == c);
         for m in ours {
             let said = why::move_sentence(m, &w.fleet);
-            assert!(said.ends_with("aws/eu-central-1 is healthy and may carry again"), "{said}");
+            assert!(said.ends_with("aws/eu-central-1 is healthy and may receive traffic again"), "{said}");
             steps.push((w.clock, m.kind, m.share.get()));
         }
     }
@@ -103,7 +103,7 @@ fn a_drain_of_sixty_per_cent_takes_two_steps() {
     assert_eq!(preview.plan.splits, w.plan().splits);
     let why = reasons(&w, "payroll/eu", "edge-de", "aws/eu-central-1");
     assert_eq!(why.reasons[0], Reason::Drained { id: 1 });
-    // A restore lets it return at once, without residency, by the same steps.
+    // A restore returns the traffic in the same steps, without waiting for the dwell time.
     w.intents.drains.clear();
     w.intents.restores.push(Restore { scope: aws, service: None, at: w.wall() });
     w.run(30_000);
@@ -122,7 +122,7 @@ fn a_drain_that_leaves_nothing_is_refused() {
     let input = w.input();
     let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now);
     assert!(matches!(refused, Err(DrainRefusal::NoPlaceLeft { .. })), "{refused:?}");
-    // and a drain in a freeze window
+    // A drain in a freeze window is refused too.
     w.intents.drains.clear();
     let (from, until) = (w.wall(), w.wall() + Millis(60_000));
     w.fleet.rules.freeze.push(FreezeWindow { from, until, reason: "payday".to_owned() });
@@ -202,7 +202,7 @@ fn belgium_for_nothing_never_gets_eu_but_with_leave_does() {
     let why = reasons(&w, "payroll/eu", "edge-de", "gcp/europe-west1");
     assert_eq!(why.disposition, Disposition::Excluded);
     assert!(matches!(why.reasons[0], Reason::NotPermitted { .. }));
-    // control
+    // Control: with Belgium permitted, the class does go there.
     let eu = class(&fleet, "payroll/eu");
     fleet.classes[eu.at()].permitted = only(&["DE", "NL", "BE"]);
     let w = World::settled(fleet);
@@ -234,7 +234,7 @@ fn all_down_keeps_the_weights_from_before() {
     for cloud in ["aws", "azure", "gcp"] {
         w.kill(cloud);
     }
-    // The probers at all places live on: a wrong health check, not the end of the world.
+    // All probers stay alive, so this is a misconfigured health check rather than a real outage.
     let mut alarmed = false;
     for _ in 0..40 {
         w.clock += 500;
@@ -253,7 +253,8 @@ fn all_down_keeps_the_weights_from_before() {
     assert!(alarmed);
 }
 
-/// Two clouds are dead and the third has taken over. When it goes out of sight, nothing goes back to the dead.
+/// Two clouds are dead and the third has taken over. When the third becomes Unknown, no traffic returns to the dead
+/// ones.
 #[test]
 fn what_is_out_of_sight_keeps_what_it_took_from_the_dead() {
     let mut w = World::settled(payroll());
@@ -277,16 +278,16 @@ fn what_is_out_of_sight_keeps_what_it_took_from_the_dead() {
         output.report.alarms.iter().any(|a| matches!(a, Alarm::AllDown { .. }))
     };
     for _ in 0..10 {
-        assert!(see(&mut w, TargetState::Unseen), "a person must know");
+        assert!(see(&mut w, TargetState::Unseen), "an operator must be alerted");
         assert_eq!(on_aws(&w), 10_000, "at {}", w.clock);
     }
     for _ in 0..4 {
         see(&mut w, TargetState::Failing);
     }
-    assert!(on_aws(&w) < 10_000, "now it is known to be down: the weights from before");
+    assert!(on_aws(&w) < 10_000, "once it is known to be down, the earlier weights apply");
 }
 
-/// One cycle in which nobody reports anything; the classes for which all-down is alarmed.
+/// Runs one cycle without any reports, and returns the number of all-down alarms.
 fn blind(w: &mut World) -> usize {
     w.clock += 500;
     let mut input = w.input();
@@ -312,7 +313,7 @@ fn a_fleet_out_of_sight_is_all_down_unless_it_was_never_seen() {
     }
     w.run(10_000);
     assert_eq!(w.report().alarms, []);
-    // a server that starts again knows the plan, but has seen nothing yet
+    // A restarted server knows the plan, but has no verdicts yet.
     w.restart();
     assert_eq!(blind(&mut w), 0);
     w.run(10_000);
@@ -347,16 +348,16 @@ fn contingencies_cover_every_single_loss() {
     let two = &all[1..];
     let found = contingencies(&fleet, &allow_all(&fleet), &[two.to_vec(), all.clone()]);
     assert!(found[0].gaps.is_empty(), "{:?}", found[0].gaps);
-    assert!(found[1].gaps.iter().any(|g| g.contains("every permitted place")), "{:?}", found[1].gaps);
+    assert!(found[1].gaps.iter().any(|g| g.contains("every permitted region")), "{:?}", found[1].gaps);
     assert!(gaps(&fleet, &allow_all(&fleet)).is_empty());
     let mut small = fleet;
     small.regions.iter_mut().for_each(|r| r.capacity = rps(30));
     let found = gaps(&small, &allow_all(&small));
-    assert_eq!(found.len(), losses.len(), "one sentence for each loss: {found:#?}");
+    assert_eq!(found.len(), losses.len(), "one message for each loss: {found:#?}");
     assert!(found[0].starts_with("losing aws: "), "{}", found[0]);
 }
 
-/// What follows a loss is what was foretold of it, out of a state that is not the steady one.
+/// A what-if prediction matches the real outcome of the loss, starting from a state that is not the steady one.
 #[test]
 fn what_if_foretells_what_then_happens() {
     let mut w = World::settled(payroll());
@@ -386,7 +387,7 @@ fn what_if_foretells_what_then_happens() {
                 break;
             }
         }
-        let after = foretold.plan.expect("the checker found no fault");
+        let after = foretold.plan.expect("the linter found no violation");
         assert_eq!(after.splits, then.plan().splits, "{lost:?}");
         told += usize::from(after.splits != before);
     }
@@ -403,7 +404,7 @@ fn a_new_revision_carries_the_weights_by_name() {
     let w = World::settled(payroll());
     let mut new = payroll();
     new.revision = Revision([2; 32]);
-    // Frankfurt goes: its endpoints first, then the region itself, which shifts every index.
+    // Remove Frankfurt: first its endpoints, then the region itself, which shifts every index.
     let gone = region(&new, "aws/eu-central-1");
     new.endpoints.retain(|e| e.region != gone);
     new.regions.remove(gone.at());

@@ -1,5 +1,5 @@
-//! The end of an all-down and of a shortage: what comes back must not be shed, and what was shed comes back soon,
-//! the highest class first.
+//! Recovery from all-down and from a capacity shortage. Recovery must not cause shedding, and shed load must return
+//! promptly, highest priority first.
 
 use crate::support::*;
 use crate::world::World;
@@ -8,7 +8,7 @@ use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use tidegate_domain::*;
 use tidegate_planner::{lint, why};
 
-/// What is shed, by class and group.
+/// The shed share of each split that sheds.
 fn shed(w: &World) -> Vec<(String, u16)> {
     let part = |s: &ClassSplit| match s.serving {
         Serving::Routed { shed } => shed.get(),
@@ -18,7 +18,7 @@ fn shed(w: &World) -> Vec<(String, u16)> {
     all.map(|s| (format!("{} {}", w.fleet.class_name(s.class), s.group.0), part(s))).collect()
 }
 
-/// All endpoints fail for six seconds, then come back, each at its own `turn` in ms.
+/// All endpoints fail for six seconds. Each then recovers after its delay in `turn`, in ms.
 fn all_down_and_back(w: &mut World, turn: &[u64], mut each: impl FnMut(&World, Vec<lint::Fault>)) {
     for _ in 0..60 {
         let faults = w.look(100, |_| true);
@@ -32,7 +32,7 @@ fn all_down_and_back(w: &mut World, turn: &[u64], mut each: impl FnMut(&World, V
 
 #[test]
 fn the_end_of_an_all_down_sheds_nothing() {
-    // by endpoint; two per region, AWS first, the last 300 ms after the first
+    // Delays by endpoint: two per region, AWS first, and the last 300 ms after the first.
     let spread: Vec<u64> = (0..18).map(|e| e * 300 / 17).collect();
     let mut turns = vec![spread.clone()];
     turns.push(spread.iter().rev().copied().collect());
@@ -63,7 +63,7 @@ fn the_hold_after_an_all_down_is_bounded() {
     for _ in 0..60 {
         assert_eq!(w.look(100, |_| true), []);
     }
-    // only one region comes back: it cannot hold everything
+    // Only one region recovers, and it cannot hold everything.
     let back = endpoints_in(&w.fleet, region(&w.fleet, "azure/westeurope"));
     let dead = |e: usize| !back.contains(&EndpointIx::from(e));
     let began = w.clock;
@@ -73,7 +73,7 @@ fn the_hold_after_an_all_down_is_bounded() {
         let healthy = w.state.endpoints[back[0].at()].health == Health::Healthy;
         alive = alive.or(healthy.then_some(w.clock));
         if shed(&w).is_empty() {
-            assert_eq!(w.share("payroll/eu", "edge-de", "azure/westeurope"), 4000, "the weights from before stay");
+            assert_eq!(w.share("payroll/eu", "edge-de", "azure/westeurope"), 4000, "the earlier weights stay");
             let alarm = Alarm::AllDown { class: class(&w.fleet, "payroll/eu") };
             assert!(w.clock < 8_000 || w.report().alarms.contains(&alarm), "{:?}", w.report().alarms);
         }
@@ -90,7 +90,7 @@ fn when_the_living_places_can_hold_everything_the_hold_ends() {
     for _ in 0..60 {
         assert_eq!(w.look(100, |_| true), []);
     }
-    // two of three clouds come back: they hold it all
+    // Two of three clouds recover, and they can hold everything.
     let gcp = provider(&w.fleet, "gcp");
     let fleet = w.fleet.clone();
     let dead = |e: usize| fleet.provider_of(fleet.endpoints[e].region) == gcp;
@@ -117,7 +117,8 @@ fn what_was_shed_comes_back_within_a_settle_period_the_highest_class_first() {
     w.run(3_000);
     let low = shed(&w);
     assert!(low.iter().all(|s| s.0.starts_with("payroll/open")), "{low:?}");
-    // one more region of each: the high classes are shed too, and the low one keeps but what only it may use
+    // One more region of each cloud fails. High-priority classes are shed too, and the low one keeps only the region
+    // that no other may use.
     w.dead.extend(["azure/westeurope", "gcp/us-east4"].map(|r| region(&w.fleet, r)));
     w.run(12_000);
     assert!(shed(&w).iter().any(|s| !s.0.starts_with("payroll/open")), "{:?}", shed(&w));
@@ -127,7 +128,7 @@ fn what_was_shed_comes_back_within_a_settle_period_the_highest_class_first() {
         let refused = s.serving == Serving::Routed { shed: Bps::FULL };
         assert!(refused || s.weights.iter().all(|x| x.region == belgium), "{s:?}");
     }
-    // everything returns
+    // Everything recovers.
     w.dead.clear();
     let mut well = None;
     let began = w.clock;
@@ -143,7 +144,7 @@ fn what_was_shed_comes_back_within_a_settle_period_the_highest_class_first() {
     }
     let (well, high, all) = (well.unwrap(), high_since.unwrap(), w.clock);
     assert!(high <= all);
-    assert!(all <= well + w.fleet.rules.settle.0, "shed for {} ms after all was well", all.saturating_sub(well));
+    assert!(all <= well + w.fleet.rules.settle.0, "shed for {} ms after everything was healthy", all.saturating_sub(well));
     w.run(60_000);
     assert_eq!(shed(&w), Vec::new());
 }
@@ -159,7 +160,7 @@ fn a_provider_that_comes_back_changes_the_plan_once() {
     }
     let mut plan = w.plan().clone();
     let mut told = Vec::new();
-    // its six endpoints, one every 150 ms
+    // Its six endpoints recover one every 150 ms.
     for t in 0..120 {
         assert_eq!(w.look(100, |e| ours(e) && 150 * (e as u64) > t * 100), []);
         if *w.plan() != plan {
@@ -183,7 +184,7 @@ fn an_endpoint_counts_where_the_plan_sends_anyone() {
     assert_eq!(w.plan().endpoints_out, [one]);
     let out = why::change_sentence(&before, w.plan(), &w.fleet);
     assert_eq!(out, "takes out payroll-azure-westeurope-0");
-    // nobody is sent to a drained place: its endpoints change no plan
+    // A drained region gets no traffic, so its endpoints do not affect the plan.
     let place = Scope::Region(region(&w.fleet, "azure/westeurope"));
     w.drain(1, place);
     for _ in 0..600 {
@@ -201,12 +202,12 @@ fn an_endpoint_of_which_nobody_can_tell_stays_out() {
         assert_eq!(w.look(100, |e| e == one.at()), []);
     }
     assert_eq!(w.plan().endpoints_out, [one]);
-    // Every second prober is answered, the others are not: no quorum either way, for a minute.
+    // It responds to every second prober only, so there is no quorum for a minute.
     for _ in 0..600 {
         assert_eq!(w.look_apart(100, |v, e| e == one.at() && v % 2 == 0), []);
         assert_eq!(w.plan().endpoints_out, [one], "at {} ms", w.clock);
     }
-    // The other one fails for all: the place is not left without any.
+    // The other endpoint now fails for all probers. The region must keep at least one.
     for _ in 0..20 {
         assert_eq!(w.look_apart(100, |v, e| e == other.at() || (e == one.at() && v % 2 == 0)), []);
     }
@@ -217,8 +218,8 @@ fn an_endpoint_of_which_nobody_can_tell_stays_out() {
     assert_eq!(w.plan().endpoints_out, []);
 }
 
-/// Random all-downs with partial and staggered returns: never a fault of the linter, never a higher class shed beside
-/// a lower one, and nothing shed soon after everything is well.
+/// Random all-downs with partial and staggered recoveries: the linter never finds a violation, no class is shed while a
+/// lower-priority one is served, and shedding ends soon after everything is healthy.
 #[test]
 fn returns_from_all_down_keep_the_order_of_shedding() {
     let config = Config { cases: 96, failure_persistence: None, max_shrink_iters: 100, ..Config::default() };

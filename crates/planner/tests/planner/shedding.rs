@@ -1,5 +1,5 @@
-//! Who is shed: on small random fleets, no class while an assignment exists that keeps it and everything as high.
-//! The check is a maximum flow of its own; the planner's way of filling is not asked.
+//! Shedding on small random fleets: no class is shed if some assignment could serve it and every class of equal or
+//! higher priority. The check is an independent maximum-flow computation.
 
 use crate::support::*;
 use crate::world::World;
@@ -9,7 +9,8 @@ use tidegate_domain::*;
 
 const LAWS: [(&str, &str); 4] = [("DE", "europe"), ("NL", "europe"), ("US", "us"), ("SG", "asia")];
 
-/// Capacity and cost by region; demand at both groups, countries as bits and priority by class; which regions die.
+/// Per region: capacity and cost. Per class: demand at both groups, permitted countries as bits, and priority. Last,
+/// the dead regions as bits.
 type Small = (Vec<(u64, i128)>, Vec<(u64, u64, u8, u8)>, u8);
 
 fn fleet((regions, classes, _): &Small) -> Fleet {
@@ -25,20 +26,20 @@ fn fleet((regions, classes, _): &Small) -> Fleet {
     }
     b = b.service("s");
     for (i, (de, us, laws, priority)) in classes.iter().enumerate() {
-        // both groups' own countries are always in, else the class is not served at them at all
+        // Both groups' own countries are always permitted, or the class would not be served there at all.
         let mut set = vec!["DE", "US"];
         set.extend((1..4).filter(|l| laws & (1 << l) != 0).map(|l| LAWS[l].0));
         b = b.class(&format!("c{i}"), only(&set), *priority, &[("de", *de), ("us", *us)]);
     }
     let mut fleet = b.endpoints_everywhere(1).build();
-    // narrower than by country: the policy's mask in the test decides
+    // The test's policy mask narrows the permitted set further.
     for class in &mut fleet.classes {
         class.provider_share_max = Bps::FULL;
     }
     fleet
 }
 
-/// Denies what the class's bits do not name.
+/// Denies every country that is not in the class's bits.
 fn narrow(w: &mut World, (_, classes, _): &Small) {
     for ((class, law, _), answer) in &mut w.mask.answers {
         let at = LAWS.iter().position(|l| l.0 == law.as_str());
@@ -46,8 +47,8 @@ fn narrow(w: &mut World, (_, classes, _): &Small) {
     }
 }
 
-/// Whether all demand of this priority and higher can be placed at 99 % of the limits: the largest flow from classes
-/// over regions, by paths that add to it.
+/// Whether all demand of this priority and higher fits within 99% of the limits. Computes the maximum flow from classes
+/// to regions by augmenting paths.
 fn fits(w: &World, (_, classes, dead): &Small, priority: u8) -> bool {
     let limit = |r: usize| w.fleet.regions[r].safe_utilisation.of(w.fleet.regions[r].capacity.0) * 99 / 100;
     let n = w.fleet.regions.len() - 2;
@@ -57,7 +58,7 @@ fn fits(w: &World, (_, classes, dead): &Small, priority: u8) -> bool {
     for c in &wanted {
         let mut left = 1000 * (classes[*c].0 + classes[*c].1);
         while left > 0 {
-            // breadth first over regions: which region was reached from which by moving which class
+            // Breadth-first search over regions, recording the region and moved class by which each was reached.
             let may = |c: usize, r: usize| classes[c].2 & (1 << r) != 0 && dead & (1 << r) == 0;
             let mut from: Vec<Option<(usize, usize)>> = vec![None; n];
             let mut queue: Vec<usize> = (0..n).filter(|r| may(*c, *r)).collect();
@@ -107,7 +108,7 @@ fn smalls() -> impl Strategy<Value = Small> {
     (regions, classes, 0_u8..16)
 }
 
-/// None: nothing to judge there. Else the classes that are shed though they need not be.
+/// The classes that are shed unnecessarily, or `None` if the case cannot be checked.
 fn wrongly_shed(small: &Small) -> Result<Option<Vec<String>>, TestCaseError> {
     let mut w = World::new(fleet(small));
     narrow(&mut w, small);
@@ -148,5 +149,5 @@ fn nobody_is_shed_whom_some_assignment_would_keep() {
         Ok(())
     });
     result.unwrap();
-    assert!(judged.get() > 200, "too few fleets were judged: {}", judged.get());
+    assert!(judged.get() > 200, "too few fleets were checked: {}", judged.get());
 }

@@ -1,4 +1,5 @@
-//! How long the edges wait for good answers, as evidence: who is blamed for it, what follows, and that it brings nothing down.
+//! Latency as a passive health signal: when a region counts as slow, what follows, and that slowness never makes
+//! anything Down.
 
 use crate::support::*;
 use crate::world::World;
@@ -8,7 +9,7 @@ use tidegate_planner::{cycle, lint, why};
 const AWS: &str = "aws/eu-central-1";
 const AZURE: &str = "azure/westeurope";
 
-/// What a group's edges measured: 1,000 requests each, 410 ms instead of 20 at those that find it slow.
+/// Statistics of one group's edges: 1,000 requests each, taking 410 ms instead of 20 ms at the edges that find it slow.
 #[derive(Clone, Copy)]
 struct Row {
     group: &'static str,
@@ -73,13 +74,13 @@ fn who_is_slow() {
         ("two of three", vec![row(AWS, 2), quick], ill),
         ("one of three", vec![row(AWS, 1), quick], well),
         ("one edge alone", vec![alone, quick], well),
-        ("two edges, of whom one finds it slow", vec![Row { edges: 2, ..row(AWS, 1) }, quick], well),
+        ("two edges, one of which finds it slow", vec![Row { edges: 2, ..row(AWS, 1) }, quick], well),
         ("everywhere", vec![row(AWS, 3), row(AZURE, 3)], well),
-        ("a sibling errs", vec![row(AWS, 3), Row { erring: 3, errors: 300, ..row(AZURE, 0) }], well),
+        ("a sibling has errors", vec![row(AWS, 3), Row { erring: 3, errors: 300, ..row(AZURE, 0) }], well),
         ("quick to another group", vec![row(AWS, 3), us(1), quick], well),
         ("slow to both groups", vec![row(AWS, 3), us(2), quick], ill),
         ("nothing else is measured", vec![row(AWS, 3)], ill),
-        ("one slow, one erring", vec![mixed(60), quick], ill),
+        ("one slow, one with errors", vec![mixed(60), quick], ill),
         ("one slow, one with a failure or two", vec![mixed(4), quick], well),
     ];
     for (what, rows, expected) in cases {
@@ -130,10 +131,11 @@ fn slowness_neither_brings_down_nor_keeps_down() {
         tick(&mut w, 500, &[row(AWS, 3), row(AZURE, 0)]);
     }
     let blame = w.state.blamed[0];
-    assert_eq!((blame.health, blame.relapses), (Health::Degraded, 1), "tried, and slow then");
+    assert_eq!((blame.health, blame.relapses), (Health::Degraded, 1), "it is retried, and then found slow");
 }
 
-/// Failures are held against siblings that are well by what fails: one that is slow under the load of others is still better.
+/// For a failing region, siblings are compared by error rate only. One that is slow under the extra load is still
+/// better.
 #[test]
 fn what_fails_is_left_for_what_is_slow() {
     let mut w = World::settled(payroll());
@@ -144,7 +146,7 @@ fn what_fails_is_left_for_what_is_slow() {
 
 #[test]
 fn slowness_that_follows_the_traffic_goes_back() {
-    // (of three edges, so many find the others slow once they took a step; it goes on)
+    // (edges out of three that find the receivers slow after one step, whether the move continues)
     for (slow, goes_on) in [(3, false), (1, true)] {
         let mut w = World::settled(payroll());
         w.run(30_000);
@@ -165,7 +167,7 @@ fn slowness_that_follows_the_traffic_goes_back() {
             assert!(goes_on || is >= after_one, "it goes no further");
             told |= out.report.moves.iter().any(|m| matches!(m.cause, Reason::Followed { .. }));
         }
-        assert_eq!(told, !goes_on, "and says why");
+        assert_eq!(told, !goes_on, "the reason is reported");
         assert_eq!(w.share("payroll/eu", "edge-de", AWS), if goes_on { 0 } else { start });
     }
 }

@@ -1,4 +1,5 @@
-//! A coarse guard of the cycle's cost: far above the gates, because tests are not optimised. `--nocapture` prints it.
+//! A coarse check of the cycle's running time. The limits are far above the benchmark gates, because tests are not
+//! optimised. `--nocapture` prints the times.
 
 use crate::support::*;
 use std::sync::Arc;
@@ -6,12 +7,12 @@ use std::time::{Duration, Instant};
 use tidegate_domain::*;
 use tidegate_planner::{cycle, lint};
 
-#[allow(clippy::disallowed_methods)] // measures; decides nothing
+#[allow(clippy::disallowed_methods)] // the clock is only used for measuring
 fn measure(fleet: Fleet, limit: Duration) {
     let (view, mask) = (all_well(&fleet, at(0)), Arc::new(allow_all(&fleet)));
     let mut input = CycleInput { view, mask, fleet: Arc::new(fleet), state: State::default(), now: at(0) };
     let mut best = [Duration::MAX; 2];
-    // A busy machine takes the processor away in the midst of some runs, but not of all.
+    // Take the best of several runs, since a busy machine preempts some of them.
     for turn in 0..25 {
         if turn >= 5 && best[0] + best[1] < limit {
             break;

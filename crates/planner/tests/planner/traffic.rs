@@ -1,5 +1,5 @@
-//! The edges' own requests as evidence: who is blamed, what follows, when it is tried again; and gray places, which are left
-//! step by step.
+//! Passive health checks: when a region fails them, what follows and when it is retried. Also covers draining gray
+//! regions in steps.
 
 use crate::support::*;
 use crate::world::World;
@@ -10,7 +10,7 @@ use tidegate_planner::{cycle, lint, why};
 
 const ALL: u64 = 1_000;
 
-/// What three edges of a group measured: 1,000 requests each, so many per mille failed.
+/// Statistics of a group's three edges: 1,000 requests each, of which `per_mille` failed.
 fn row(fleet: &Fleet, group_name: &str, place: &str, per_mille: [u64; 3]) -> Traffic {
     let rate = |e: u64| e * 10_000 / ALL;
     let of = |from: u16, to: u16| {
@@ -33,7 +33,7 @@ fn row(fleet: &Fleet, group_name: &str, place: &str, per_mille: [u64; 3]) -> Tra
     }
 }
 
-/// One cycle under this traffic.
+/// Runs one cycle with these statistics.
 fn tick(w: &mut World, ms: u64, traffic: &[Traffic]) -> CycleOutput {
     w.clock += ms;
     let mut input = w.input();
@@ -67,8 +67,8 @@ fn who_is_blamed() {
         ("four per cent", &[("edge-de", AWS, [40; 3]), ("edge-de", AZURE, [0; 3])], Health::Healthy),
         ("one edge of three", &[("edge-de", AWS, [ALL, 0, 0]), ("edge-de", AZURE, [0; 3])], Health::Healthy),
         ("two of three", &[("edge-de", AWS, [ALL, ALL, 0]), ("edge-de", AZURE, [0; 3])], Health::Down),
-        ("it follows", &[("edge-de", AWS, [ALL; 3]), ("edge-de", AZURE, [ALL; 3])], Health::Healthy),
-        ("another group sees it well", &[("edge-de", AWS, [ALL; 3]), ("edge-us", AWS, [0; 3])], Health::Healthy),
+        ("every region fails", &[("edge-de", AWS, [ALL; 3]), ("edge-de", AZURE, [ALL; 3])], Health::Healthy),
+        ("another group sees it healthy", &[("edge-de", AWS, [ALL; 3]), ("edge-us", AWS, [0; 3])], Health::Healthy),
         ("both groups", &[("edge-de", AWS, [ALL; 3]), ("edge-us", AWS, [ALL; 3])], Health::Down),
         ("nothing else is measured", &[("edge-de", AWS, [ALL; 3])], Health::Down),
         ("nothing", &[], Health::Healthy),
@@ -78,10 +78,10 @@ fn who_is_blamed() {
         let traffic: Vec<Traffic> = rows.iter().map(|(g, p, e)| row(&w.fleet, g, p, *e)).collect();
         tick(&mut w, 500, &traffic);
         assert_eq!(health(&w, AWS), expected, "{what}");
-        // A region or provider falls by the electorate alone.
+        // Only probe votes can take a region or provider down.
         assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down), "{what}");
     }
-    // One edge alone, and few failures, are noise.
+    // A single edge, or only a few failures, is noise.
     for change in [|t: &mut Traffic| (t.edges, t.failing) = (1, 1), |t: &mut Traffic| (t.issued, t.errors) = (40, 4)] {
         let mut w = World::settled(payroll());
         let mut accused = row(&w.fleet, "edge-de", AWS, [120; 3]);
@@ -101,7 +101,7 @@ fn many_groups(count: usize) -> Fleet {
     payroll_vantages(service).build()
 }
 
-/// What the edges of a group measured who sent `requests` each, of which these failed.
+/// Statistics of a group whose edges each sent `requests`, of which `errors` failed.
 fn few(fleet: &Fleet, group: usize, place: &str, requests: u64, errors: &[u64]) -> Traffic {
     let count = |of: &dyn Fn(Bps) -> bool| errors.iter().filter(|e| of(Traffic::rate(requests, **e))).count() as u32;
     Traffic {
@@ -116,7 +116,8 @@ fn few(fleet: &Fleet, group: usize, place: &str, requests: u64, errors: &[u64]) 
     }
 }
 
-/// Thirty groups of three edges, each of which sent twenty requests, and 6 % fail: by chance some group always sees hardly any.
+/// Thirty groups of three edges send twenty requests each, and 6% fail. By chance, some group always sees almost no
+/// errors.
 #[test]
 fn a_few_requests_that_went_well_speak_for_nobody() {
     let mut w = World::settled(many_groups(30));
@@ -139,7 +140,7 @@ fn a_few_requests_that_went_well_speak_for_nobody() {
     assert!(found >= 34, "{found} of 40");
 }
 
-/// What fails for one group alone is its path, however many edges it has: the others stay where they are.
+/// Errors seen by only one group are a problem of its path, however many edges it has, so the other groups stay.
 #[test]
 fn a_group_that_is_served_well_speaks_for_the_place() {
     for (failing, requests, well, spared) in
@@ -185,11 +186,11 @@ fn it_is_tried_again_after_a_minute_and_later_each_time() {
             tick(&mut w, 500, &bad[1..]);
             assert!(w.clock < start + 500_000);
         }
-        // Then the slow way up besides.
+        // The recovery delay comes on top of the hold time.
         let took = w.clock - start;
         assert!((hold + 4_000..=hold + 5_000).contains(&took), "{took} ms, not {hold}");
     }
-    // Long enough well: forgotten.
+    // After a long healthy period, the failure is dropped.
     w.clock += 1_000_000;
     tick(&mut w, 500, &[]);
     assert!(w.state.blamed.is_empty());
@@ -209,10 +210,10 @@ fn what_the_probers_see_too_is_back_when_they_see_it_well() {
     while health(&w, AWS) == Health::Down {
         tick(&mut w, 500, &bad[1..]);
     }
-    assert_eq!(w.clock - start, 5_000, "the slow way up, and no trial");
+    assert_eq!(w.clock - start, 5_000, "only the recovery delay applies, not the hold time");
 }
 
-/// One of the probers outside, by turns, finds AWS's place failing as a third of the edges' requests do.
+/// A third of the edges' requests to the AWS region fail, and a varying subset of the probers sees it failing too.
 #[test]
 fn who_errs_by_a_third_is_neither_down_nor_unknown() {
     let (aws, mut changes) = (AWS, 0);
@@ -241,13 +242,13 @@ fn who_errs_by_a_third_is_neither_down_nor_unknown() {
         was = is;
     }
     assert_eq!(changes, 1);
-    // Beyond doubt it is Down, whatever got through just before.
+    // A strong vote makes it Down, even though requests got through just before.
     w.dead = vec![region(&w.fleet, aws)];
     tick(&mut w, 500, &third);
     assert_eq!(health(&w, aws), Health::Down);
 }
 
-/// More than half would go by the probers' word, who agree; but the edges get answers there.
+/// The probers agree that more than half of the service is down, but the edges' requests still succeed.
 #[test]
 fn edges_whose_requests_get_there_join_the_doubt() {
     let lost = ["aws/eu-central-1", "azure/germanywest"];
@@ -262,7 +263,7 @@ fn edges_whose_requests_get_there_join_the_doubt() {
         }
         let down = lost.iter().filter(|p| health(&w, p) == Health::Down).count();
         assert_eq!((down, doubt), if held { (0, true) } else { (2, false) }, "{failing} per mille");
-        // Edges that send nothing there any more have no word: what the probers say stands.
+        // Once edges stop sending there, they no longer contradict the probers.
         for _ in 0..6 {
             tick(&mut w, 500, &[]);
         }
@@ -270,7 +271,8 @@ fn edges_whose_requests_get_there_join_the_doubt() {
     }
 }
 
-/// Two of three equal places fail whatever the edges ask: neither is Down by that word alone, and both are left in steps.
+/// Two of three equal regions fail every request. Passive checks alone make neither Down, and both are drained in
+/// steps.
 #[test]
 fn most_of_a_service_is_never_taken_at_once_by_the_edges_word() {
     let mut w = World::settled(two_services());
@@ -291,7 +293,7 @@ fn most_of_a_service_is_never_taken_at_once_by_the_edges_word() {
     }
 }
 
-/// Two places, of which AWS's has six tenths of the service and carries as much of it.
+/// Two regions. The AWS one has 60% of the capacity and carries 60% of the traffic.
 fn six_to_four() -> World {
     let builder = three_areas()
         .region(AWS, "DE", "europe", 600, 100)
@@ -314,8 +316,8 @@ fn six_to_four() -> World {
     w
 }
 
-/// Every probe is answered well. Whether all requests fail there or an eighth: the first step is made at once, the second when that
-/// has settled.
+/// All probes succeed. Whether all requests fail or only an eighth, the first step is immediate and the second follows
+/// after the settle time.
 #[test]
 fn a_place_with_most_of_a_service_is_left_by_steps() {
     for per_mille in [ALL, 600, 120] {
@@ -339,7 +341,7 @@ fn a_place_with_most_of_a_service_is_left_by_steps() {
     }
 }
 
-/// As before, until the probers find it failing too, beyond doubt: what is left of it goes at once.
+/// Like the previous test, until a strong probe vote also finds it failing. The remaining traffic then moves at once.
 #[test]
 fn probers_beyond_doubt_take_the_rest_of_it() {
     let mut w = six_to_four();
@@ -353,7 +355,7 @@ fn probers_beyond_doubt_take_the_rest_of_it() {
     assert_eq!((health(&w, AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Down, 0));
 }
 
-/// It lost its first step, and where that went as much fails: no second one.
+/// After the first step, the receiver shows similar errors, so there is no second step.
 #[test]
 fn most_of_a_service_is_not_left_for_what_fails_as_well() {
     let mut w = six_to_four();
@@ -368,7 +370,7 @@ fn most_of_a_service_is_not_left_for_what_fails_as_well() {
         assert!(w.share("payroll/eu", "edge-de", AWS) >= 2_600, "{:?}", out.report.moves);
         said |= out.report.alarms.contains(&Alarm::Followed { service: ServiceIx(0) });
     }
-    assert!(said, "and people are called");
+    assert!(said, "an alarm is raised");
 }
 
 #[test]
@@ -414,10 +416,10 @@ fn the_switch_for_safety_holds_what_leaves_a_gray_place() {
     for _ in 0..40 {
         tick(&mut w, 500, &bad);
     }
-    assert_eq!(w.share("payroll/eu", "edge-de", AWS), 0, "and lets it go when it is on again");
+    assert_eq!(w.share("payroll/eu", "edge-de", AWS), 0, "the traffic moves once the switch is on again");
 }
 
-/// So many per mille fail at AWS's place, at Azure's, and everywhere else.
+/// Statistics with these per-mille error rates in the AWS region, the Azure region and all others.
 fn everywhere(w: &World, aws: u64, azure: u64, others: u64) -> Vec<Traffic> {
     let at = |p: &str| match p {
         AWS => aws,
@@ -427,7 +429,8 @@ fn everywhere(w: &World, aws: u64, azure: u64, others: u64) -> Vec<Traffic> {
     w.fleet.regions.iter().map(|r| r.name.to_string()).map(|p| row(&w.fleet, "edge-de", &p, [at(&p); 3])).collect()
 }
 
-/// AWS's place errs by 12 % and has just lost its first step. What the class had there before, and the moment.
+/// A world in which the AWS region has 12% errors and has just lost its first step. Also returns the class's earlier
+/// share there, and the current time.
 fn after_a_first_step(usual: u64) -> (World, u16, u64) {
     let mut w = World::settled(payroll());
     w.run(30_000);
@@ -447,7 +450,7 @@ fn no_step_goes_where_half_as_much_fails() {
     let mut w = World::settled(payroll());
     w.run(30_000);
     let start = w.share("payroll/eu", "edge-de", AWS);
-    // What fails elsewhere is no reason to blame those, but half of what fails here.
+    // The error rate elsewhere is below the failure threshold, but is half of the rate here.
     let alike = everywhere(&w, 90, 49, 49);
     let mut said = false;
     for _ in 0..40 {
@@ -468,7 +471,7 @@ fn no_step_goes_where_half_as_much_fails() {
 fn what_follows_the_traffic_goes_back_in_steps_and_pages() {
     let (mut w, start, from) = after_a_first_step(0);
     let (cap, mut was) = (w.fleet.rules.share_cap.get(), w.share("payroll/eu", "edge-de", AWS));
-    // Half of what failed at the origin fails wherever its traffic went.
+    // Every receiver shows half of the origin's error rate.
     let follows = everywhere(&w, 120, 60, 60);
     let mut said = None;
     while was < start {
@@ -486,18 +489,18 @@ fn what_follows_the_traffic_goes_back_in_steps_and_pages() {
         was = is;
     }
     let said = said.unwrap();
-    assert!(said.starts_with("what failed in aws/eu-central-1 came along to "), "{said}");
+    assert!(said.starts_with("the failures in aws/eu-central-1 followed the traffic to "), "{said}");
     println!("back {} ms after the first step", w.clock - from);
     let found = why::findings(&w.state, &w.fleet).into_iter().find(|f| f.kind == "service").unwrap();
     assert_eq!((found.name.as_str(), found.word), ("payroll", "followed by its problem"));
     assert!(found.evidence.contains("12 % of the requests failed in aws/eu-central-1"), "{}", found.evidence);
-    // While it goes on, nobody is left for it.
+    // While that continues, no region is drained for it.
     for _ in 0..400 {
         tick(&mut w, 500, &follows);
         assert_eq!(w.share("payroll/eu", "edge-de", AWS), start);
         assert!(w.state.endpoints.iter().all(|e| e.health == Health::Healthy));
     }
-    // Once it is over, it is forgotten.
+    // Once it ends, its state is dropped.
     let well = everywhere(&w, 0, 0, 0);
     for _ in 0..600 {
         tick(&mut w, 500, &well);
@@ -507,12 +510,13 @@ fn what_follows_the_traffic_goes_back_in_steps_and_pages() {
 
 #[test]
 fn what_receivers_show_is_held_against_the_excess() {
-    // (usual everywhere, at Azure's afterwards, at the others afterwards, goes on, what)
+    // (baseline everywhere, Azure's rate afterwards, the others' rate afterwards, whether the move continues,
+    // description)
     let rows = [
         (0, 40, 0, true, "less than half of it"),
-        (0, 120, 0, true, "another receiver is well: it is that one's own"),
-        (45, 45, 45, true, "as much as always"),
-        (45, 100, 100, false, "most of what is over the usual"),
+        (0, 120, 0, true, "another receiver is healthy, so the failure is Azure's own"),
+        (45, 45, 45, true, "the same as the baseline"),
+        (45, 100, 100, false, "most of the excess over the baseline"),
         (0, 120, 120, false, "all of it"),
     ];
     for (usual, azure, others, goes_on, what) in rows {
@@ -539,7 +543,7 @@ fn a_receiver_is_not_blamed_before_it_could_show_itself() {
     assert!(w.clock > from + 5_500, "{}", w.clock - from);
 }
 
-/// Eight in ten fail: the place is Down, and everything went at once. Where it went, as many fail.
+/// 80% of requests fail, so the region is Down and all traffic moves at once. The receivers then fail at the same rate.
 #[test]
 fn what_follows_a_safety_move_spreads_no_further() {
     let mut w = World::settled(payroll());
@@ -550,7 +554,7 @@ fn what_follows_a_safety_move_spreads_no_further() {
     assert_eq!((health(&w, AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Down, 0));
     let took: Vec<RegionIx> = w.state.received.iter().map(|r| r.to).collect();
     let began = w.clock;
-    // A place that took nothing is well, and would be left for.
+    // A region that received nothing is healthy, and would be the next destination.
     let places: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).filter(|p| p != AWS).collect();
     let rate = |p: &str| if took.contains(&region(&w.fleet, p)) { 800 } else { 0 };
     let follows: Vec<Traffic> = places.iter().map(|p| row(&w.fleet, "edge-de", p, [rate(p); 3])).collect();
@@ -576,7 +580,7 @@ fn the_origin_that_is_well_again_ends_it() {
         tick(&mut w, 500, &follows);
         assert!(w.clock <= from + 10_000);
     }
-    // From now on AWS's place is well, and what took its traffic is not: that is a fault of its own.
+    // From now on the AWS region is healthy and a receiver is not, so the failure is the receiver's own.
     let own = everywhere(&w, 0, 120, 0);
     for _ in 0..10 {
         tick(&mut w, 500, &own);
@@ -608,7 +612,7 @@ fn slow_by_the_probers_is_gray_too_and_half_of_a_service_stays() {
         assert!(lint::check(&input, &output).is_empty());
         w.state = output.state.clone();
     }
-    // Two of three equal places are slow: one is left, the other keeps what it has.
+    // Two of three equal regions are slow. One is drained, and the other keeps its traffic.
     let carries = |r: RegionIx| w.plan().splits.iter().any(|s| s.share(r) > Bps::ZERO);
     let slow = [region(&w.fleet, "aws/eu-central-1"), region(&w.fleet, "azure/germanywest")];
     assert!(before.iter().any(|r| slow.contains(r)), "there was something to leave");
@@ -616,15 +620,15 @@ fn slow_by_the_probers_is_gray_too_and_half_of_a_service_stays() {
     assert_eq!((left, carries(well)), (1, true));
 }
 
-/// Region and failures per mille at its edges, 20 s after the view before.
+/// Regions with the per-mille error rates at their edges, 20 s after the previous view.
 type Rows = &'static [(usize, [u64; 3])];
 
-/// Found by `blame_needs_its_rule`. A place that was failing is well again and needs no ramp any more. Some classes move in that
-/// same cycle; one that stood on a gray place, for want of receivers that are well, may leave for it at once too, and not only
-/// when the same view is judged again.
+/// Regression test from `passive_failure_requires_all_conditions`. A region has recovered and no longer needs a ramp, and some classes
+/// move in the same cycle. A class that stayed in a gray region for lack of healthy receivers must move there in that
+/// cycle too, not only in the next.
 #[test]
 fn a_place_that_needs_no_ramp_any_more_takes_at_once_though_others_move() {
-    // (views, who is left and who takes the last step)
+    // (views, the region that is drained, the region that takes the last step)
     let found: [([Rows; 5], usize, usize); 2] = [
         (
             [
@@ -657,7 +661,7 @@ fn a_place_that_needs_no_ramp_any_more_takes_at_once_though_others_move() {
         for view in views {
             before = (on(&w, left), on(&w, taker));
             let traffic: Vec<Traffic> = view.iter().map(|(r, e)| row(&w.fleet, "edge-de", &places[*r], *e)).collect();
-            // Each is judged twice: the second time nothing may change.
+            // Each view is evaluated twice, and the second time must change nothing.
             tick(&mut w, 20_000, &traffic);
         }
         assert!(before.0 > 0 && before.1 == 0, "{before:?}");
@@ -665,7 +669,7 @@ fn a_place_that_needs_no_ramp_any_more_takes_at_once_though_others_move() {
     }
 }
 
-/// So many cases, unless PROPTEST_CASES says how many.
+/// Uses the given number of cases unless PROPTEST_CASES is set.
 fn cases(usual: u32) -> ProptestConfig {
     let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
     if std::env::var_os("PROPTEST_CASES").is_some() { config } else { ProptestConfig { cases: usual, ..config } }
@@ -674,10 +678,10 @@ fn cases(usual: u32) -> ProptestConfig {
 proptest! {
     #![proptest_config(cases(96))]
 
-    /// Whatever the edges say: blame stands only by the rule, written down again; no region or provider falls by it; and the
-    /// plan has no fault at any step.
+    /// For any edge statistics: each new passive failure satisfies an independent statement of the rule, no region or
+    /// provider goes Down, and every plan passes the linter.
     #[test]
-    fn blame_needs_its_rule(
+    fn passive_failure_requires_all_conditions(
         rows in prop::collection::vec(
             prop::collection::btree_map((0_u16..9, 0_u16..2), prop::collection::vec(prop_oneof![Just(0_u64), Just(30), Just(120), Just(600), Just(ALL)], 3), 0..8),
             1..6,
@@ -704,7 +708,8 @@ proptest! {
                 let own = &by[&b.region];
                 let say = |t: &Traffic| t.failing + if b.health == Health::Down { 0 } else { t.erring };
                 let (n, of) = (own.iter().map(|t| say(t)).sum::<u32>(), own.iter().map(|t| t.edges).sum::<u32>());
-                // Whoever sees it well does so by chance: not four times the spread below what fails for the others.
+                // A group that sees it healthy must do so by chance: less than four standard deviations below the
+                // others' error rate.
                 let (issued, errors) = own.iter().fold((0, 0), |sum, t| (sum.0 + t.issued, sum.1 + t.errors));
                 let by_chance = |t: &Traffic| {
                     let expected = (errors - t.errors) * t.issued / (issued - t.issued).max(1);

@@ -1,4 +1,5 @@
-//! Places whose health path answers and whose user path does not: left by steps, never down, and the reason names it.
+//! Regions whose health check passes while the user path fails. They are drained in steps, never go Down, and the
+//! reason names the user path.
 
 use crate::support::*;
 use crate::world::World;
@@ -7,7 +8,7 @@ use tidegate_planner::{cycle, lint, why};
 
 const AWS: &str = "aws/eu-central-1";
 
-/// One cycle in which every prober finds the user path of these endpoints failing, and their health checks well.
+/// Runs one cycle in which every prober sees the user path of these endpoints fail while their health checks pass.
 fn tick(w: &mut World, ms: u64, gray: impl Fn(&Endpoint) -> bool) -> CycleOutput {
     w.clock += ms;
     let mut input = w.input();
@@ -42,7 +43,7 @@ fn it_is_left_by_steps_and_says_why() {
         if is < was {
             let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
             assert_eq!(m.kind, MoveKind::Voluntary);
-            let said = "the health path answers and the user path does not, or slowly, at 7 of 7 vantages";
+            let said = "the health check passes but the user path fails or is slow at 7 of 7 vantages";
             assert_eq!(why::sentence(&m.cause, &w.fleet), said);
         }
         was = is;
@@ -50,7 +51,7 @@ fn it_is_left_by_steps_and_says_why() {
     }
 }
 
-/// Where the region is well as a whole, the reason is that of the one service.
+/// If the region as a whole is healthy, the reason comes from the affected service's endpoints.
 #[test]
 fn one_service_of_two_says_it_for_itself() {
     let mut w = World::settled(two_services());
@@ -69,7 +70,7 @@ fn one_service_of_two_says_it_for_itself() {
     assert_eq!(reasons(ServiceIx(1)), [Reason::Chosen]);
 }
 
-/// A path that was mistyped, or a page that broke everywhere, moves nothing: no place is better.
+/// A mistyped path, or a page that is broken everywhere, moves nothing, because no region is better.
 #[test]
 fn a_wrong_path_empties_nothing() {
     let mut w = World::settled(payroll());

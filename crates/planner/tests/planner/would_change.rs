@@ -1,4 +1,4 @@
-//! What would change a verdict, in the words of `explain`.
+//! The messages in which `explain` describes what would change a verdict.
 
 use crate::support::*;
 use crate::world::World;
@@ -21,23 +21,23 @@ fn every_health_has_its_way_out() {
     assert_eq!(
         said(&w, Accused::Provider(aws)),
         [
-            "it is down when 4 of its 6 eligible vantages, of two providers at least, see it failing",
+            "it is down when 4 of its 6 eligible vantages, from at least two providers, see it failing",
             "a provider is down when two of its regions are",
         ]
     );
-    assert_eq!(said(&w, one)[1], "it is down with its region, aws/us-east-1, too");
+    assert_eq!(said(&w, one)[1], "it is also down when its region, aws/us-east-1, is down");
     w.dead = vec![place];
     w.run(2_000);
     assert_eq!(
         said(&w, one),
-        ["it is healthy when 5 of its 7 eligible vantages, of two providers at least, have seen it well for 4.5 s \
+        ["it is healthy when 5 of its 7 eligible vantages, from at least two providers, have seen it healthy for 4.5 s \
           without a break"]
     );
     w.dead.clear();
     w.run(1_500);
     let back = said(&w, one);
     assert!(back[0].ends_with("; they do, and must for 3.5 s more"), "{back:?}");
-    // Nearly everybody is silent.
+    // Nearly every vantage is silent.
     let mut input = w.input();
     input.view.reports.iter_mut().skip(2).for_each(|r| *r = None);
     let output = tidegate_planner::cycle(&input);
@@ -45,11 +45,12 @@ fn every_health_has_its_way_out() {
     let words = would_change(verdict, &output.state, &w.fleet, input.now);
     assert_eq!(
         words,
-        ["for any other verdict 3 of its 6 vantages must be fit to vote, and 0 are: `tidegate members` says why"]
+        ["any other verdict needs 3 of its 6 vantages to be eligible, but only 0 are: `tidegate members` says why"]
     );
 }
 
-/// What would change the verdict on a cloud of two with so many vantages each, of which the last so many are silent.
+/// The conditions for the AWS verdict in a two-cloud fleet with `vantages` vantages, of which the last `silent` are
+/// silent.
 fn of_two_clouds(vantages: usize, silent: usize) -> Vec<String> {
     let mut places = three_areas()
         .region("aws/eu-central-1", "DE", "europe", 800, 100)
@@ -71,13 +72,13 @@ fn of_two_clouds(vantages: usize, silent: usize) -> Vec<String> {
 
 #[test]
 fn too_few_vantages_for_any_verdict_are_called_so() {
-    let lacks = "no verdict of the probers can come of so few: the one vantage outside stands in azure: place one in another \
-                 provider; `tidegate config check DIR` says which losses can be told";
+    let lacks = "too few probers for a verdict: the only vantage outside is in azure: place one in another \
+                 provider; `tidegate config check DIR` shows which outages can be detected";
     assert_eq!(of_two_clouds(2, 0), [lacks]);
     let silent =
-        "for any other verdict 2 of its 2 vantages must be fit to vote, and 1 are: `tidegate members` says why";
+        "any other verdict needs 2 of its 2 vantages to be eligible, but only 1 are: `tidegate members` says why";
     assert_eq!(of_two_clouds(3, 1), [silent]);
-    assert!(of_two_clouds(3, 0)[0].starts_with("it is down when 2 of its 2 eligible vantages, of two providers"));
+    assert!(of_two_clouds(3, 0)[0].starts_with("it is down when 2 of its 2 eligible vantages, from at least two providers"));
 }
 
 #[test]
@@ -102,10 +103,10 @@ fn what_the_edges_say_ends_by_itself() {
     w.traffic = vec![row(place, 3), row(region(&w.fleet, "azure/eastus"), 0)];
     w.tick(500);
     let one = Accused::Endpoint(endpoints_in(&w.fleet, place)[0]);
-    let ends = "what the edges say of payroll in aws/us-east-1 ends in 60.0 s if they do not find it so again";
+    let ends = "the passive health check failure of payroll in aws/us-east-1 ends in 60.0 s unless edges see it again";
     assert_eq!(said(&w, one), [ends]);
     assert_eq!(said(&w, Accused::Region(place))[0], ends);
-    // One prober of seven who finds it so as well makes it no verdict of theirs: nothing waits for the others to see it well.
+    // One agreeing prober of seven does not make it a probe verdict, so recovery does not wait for the probers.
     w.blind = vec![(vantage(&w.fleet, "outside-1"), place)];
     w.tick(500);
     let (_, output) = w.last.as_ref().unwrap();

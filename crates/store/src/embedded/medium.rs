@@ -1,4 +1,4 @@
-//! What the database stands on: files in a directory, or what a test puts in their place.
+//! The storage under the embedded database: files in a directory, or a test's simulated disk.
 
 use crate::error::{Reason, StoreError};
 use redb::backends::FileBackend;
@@ -9,21 +9,21 @@ use std::io::{self, Read, Seek, Write};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
-/// A place for one database and its reserve. Owned by the store's thread.
+/// Storage for one database and its reserve. Owned by the store's thread.
 pub trait Medium: fmt::Debug + Send {
     /// The database's name in errors.
     fn name(&self) -> String;
-    /// Whether a database stands here.
+    /// Whether a database exists.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`] when there was one and it is gone.
     fn exists(&self) -> Result<bool, StoreError>;
-    /// Room for a new database, which no [`Medium::open`] shows before [`Medium::publish`].
+    /// Creates a scratch database, which [`Medium::open`] does not see until [`Medium::publish`].
     ///
     /// # Errors
     /// Those of the disk.
     fn scratch(&mut self) -> io::Result<Backend>;
-    /// Puts the finished scratch database in its place, whole or not at all.
+    /// Atomically moves the finished scratch database into place.
     ///
     /// # Errors
     /// Those of the disk.
@@ -43,20 +43,20 @@ pub trait Medium: fmt::Debug + Send {
     /// # Errors
     /// Those of the disk; on a full one the reserve is never smaller than it was.
     fn fill_reserve(&mut self, bytes: u64) -> io::Result<()>;
-    /// Gives the reserve's room beyond `to` bytes back to the disk.
+    /// Shrinks the reserve to `to` bytes, freeing the rest.
     ///
     /// # Errors
     /// Those of the disk.
     fn cut_reserve(&mut self, to: u64) -> io::Result<()>;
     /// Bytes that the reserve holds.
     fn reserve_len(&self) -> u64;
-    /// How far the store has come, kept apart from it so that an old copy is recognised. A hint: it may be some writes behind,
-    /// and is not kept where that cannot be written.
+    /// Records the latest revision outside the database, so that a restored old copy can be recognised. Best effort: it
+    /// may lag by some writes, and failures are ignored.
     fn remember(&mut self, revision: u64);
-    /// What was remembered last; 0 where nothing was.
+    /// Returns the last recorded revision, or 0 if there is none.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] when there is something that cannot be read: then an old copy would pass for the store.
+    /// [`StoreError::Corrupt`] when the record is unreadable, because an old copy could then go unnoticed.
     fn remembered(&self) -> Result<u64, StoreError>;
 }
 
@@ -102,8 +102,8 @@ impl StorageBackend for Backend {
     }
 }
 
-/// `store.redb`, `reserve` and `lock` in one directory; beside it, as `DIRECTORY.newest`, how far the store has come: who puts a
-/// copy of the directory back leaves that where it is.
+/// `store.redb`, `reserve` and `lock` in one directory. The latest revision is in the sibling file `DIRECTORY.newest`,
+/// which restoring a copy of the directory does not overwrite.
 #[derive(Debug)]
 pub(crate) struct Files {
     dir: PathBuf,
@@ -133,7 +133,7 @@ impl Files {
                 return Err(StoreError::Locked { file: path.display().to_string(), by: by.to_owned() });
             }
         }
-        // Only for the words of `Locked`: on a full disk the lock itself still holds.
+        // The pid is only for the `Locked` message. The lock holds even if this write fails on a full disk.
         let _ = lock.set_len(0).and_then(|()| lock.rewind());
         let _ = writeln!(lock, "process {}", std::process::id());
         Ok(Self { dir: dir.to_owned(), _lock: lock })
@@ -162,7 +162,8 @@ impl Medium for Files {
         self.database().display().to_string()
     }
     fn exists(&self) -> Result<bool, StoreError> {
-        // The reserve is made after the database and never removed: alone it tells of a database that is gone.
+        // The reserve is created after the database and never removed, so a reserve alone means that the database was
+        // lost.
         match (self.database().exists(), self.reserve().exists()) {
             (true, _) => Ok(true),
             (false, false) => Ok(false),
@@ -193,7 +194,7 @@ impl Medium for Files {
             held if held == bytes => return Ok(()),
             _ => return self.cut_reserve(bytes),
         };
-        // What it holds it keeps: room that is let go of on a full disk is somebody else's in a moment.
+        // Append instead of recreating, because on a full disk another process would take any freed space immediately.
         let mut file = OpenOptions::new().append(true).create(true).open(self.reserve())?;
         let block = [0_u8; 64 * 1024];
         while left > 0 {
@@ -204,7 +205,7 @@ impl Medium for Files {
         file.sync_all()
     }
     fn cut_reserve(&mut self, to: u64) -> io::Result<()> {
-        // Emptied at most, not removed: its name tells that a database was made here.
+        // Truncate but never remove the file, which marks that a database was created here.
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(self.reserve())?;
         file.set_len(to)?;
         file.sync_all()
@@ -213,7 +214,7 @@ impl Medium for Files {
         std::fs::metadata(self.reserve()).map_or(0, |m| m.len())
     }
     fn remember(&mut self, revision: u64) {
-        // Without it an old copy is found out by the edges alone: no reason to stop.
+        // A failure is not fatal. It only means that an old copy is detected by the edges alone.
         let _ = replace(&self.newest(), format!("{revision}\n").as_bytes());
     }
     fn remembered(&self) -> Result<u64, StoreError> {
@@ -221,8 +222,7 @@ impl Medium for Files {
         let unreadable = |what: String| StoreError::Corrupt {
             file: path.display().to_string(),
             what,
-            mend: "it tells an old copy of the store from the newest: where none was put back, remove it and start again; where one \
-                   was, restore that into a new store with `xds-server --restore`",
+            mend: "it is used to detect an old copy of the store: if none was put back, remove it and start again; otherwise restore that copy into a new store with `xds-server --restore`",
         };
         match std::fs::read_to_string(&path) {
             Ok(text) => text.trim().parse().map_err(|_| unreadable("it names no revision".to_owned())),
@@ -232,7 +232,7 @@ impl Medium for Files {
     }
 }
 
-/// Replaces a file; old or new is there at any time, also after a crash.
+/// Replaces a file atomically, even across a crash.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".new");
@@ -253,7 +253,7 @@ mod tests {
         assert_eq!(files.remembered(), Ok(0));
         files.remember(7);
         assert_eq!(files.remembered(), Ok(7));
-        // The next one cannot be written: the last one stands.
+        // If the next revision cannot be written, the previous one remains.
         let draft = dir.path().join("store.newest.new");
         std::fs::create_dir(&draft).unwrap();
         files.remember(8);
@@ -261,7 +261,7 @@ mod tests {
         std::fs::remove_dir(&draft).unwrap();
         files.remember(9);
         assert_eq!(files.remembered(), Ok(9));
-        // As a power cut left it when it was written in place.
+        // An empty file, as a power cut during an in-place write would leave it.
         std::fs::write(dir.path().join("store.newest"), "").unwrap();
         let said = files.remembered().unwrap_err().to_string();
         assert!(
@@ -276,7 +276,7 @@ mod tests {
         let mut files = Files::lock(dir.path()).unwrap();
         files.fill_reserve(300_000).unwrap();
         files.cut_reserve(100_000).unwrap();
-        // Marked, to see that it is the same room that stays.
+        // Mark the contents to verify that the same space is retained.
         std::fs::write(files.reserve(), vec![7; 100_000]).unwrap();
         files.fill_reserve(200_000).unwrap();
         let bytes = std::fs::read(files.reserve()).unwrap();
@@ -284,6 +284,6 @@ mod tests {
         files.fill_reserve(50_000).unwrap();
         assert_eq!(files.reserve_len(), 50_000);
         files.cut_reserve(0).unwrap();
-        assert!(files.reserve().exists(), "its name tells that a database was made here");
+        assert!(files.reserve().exists(), "the file marks that a database was created here");
     }
 }

@@ -1,4 +1,4 @@
-//! The store of one machine: redb on a thread of its own, a reserve beside it for the day the disk is full.
+//! The single-host store: redb on a dedicated thread, with a reserve file for when the disk is full.
 
 mod medium;
 mod owner;
@@ -22,9 +22,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tidegate_domain::Millis;
 
-/// Requests that may wait for the store's thread; more wait at their callers.
+/// Request queue length. Further callers block.
 const REQUESTS: usize = 256;
-/// How often the thread looks at leases and at a bad disk without being asked.
+/// Interval at which the idle thread expires leases and retries a failed disk.
 const TICK: Duration = Duration::from_millis(100);
 
 /// Sizes of an embedded store.
@@ -72,16 +72,16 @@ impl fmt::Debug for Embedded {
 }
 
 impl Embedded {
-    /// Opens the store in `dir`, or makes an empty one where there has never been any.
+    /// Opens the store in `dir`, or creates an empty one if there has never been one.
     ///
     /// # Errors
-    /// [`StoreError::Locked`] when another process has it, [`StoreError::Corrupt`] when it is not whole,
+    /// [`StoreError::Locked`] when another process has it, [`StoreError::Corrupt`] when it is damaged,
     /// [`StoreError::Newer`] when a newer build wrote it, [`StoreError::Full`] when even the reserve does not suffice.
     pub fn open(dir: &Path, options: Options, clock: Clock) -> Result<Self, StoreError> {
         Self::open_on(Box::new(Files::lock(dir)?), options, clock)
     }
 
-    /// Opens the store on another medium than files: for tests of what a disk may do.
+    /// Opens the store on a custom medium, for disk fault tests.
     ///
     /// # Errors
     /// As [`Embedded::open`].
@@ -113,7 +113,7 @@ impl Embedded {
         match answer.recv() {
             Ok(Ok(())) => Ok(Self { requests: Some(requests), health, thread: Some(thread) }),
             Ok(Err(e)) => {
-                // The thread lets go of the lock before it ends.
+                // The thread releases the lock before it ends.
                 let _ = thread.join();
                 Err(e)
             }
@@ -129,7 +129,7 @@ impl Embedded {
         let (send, answer) = sync_channel(1);
         let work: Request = Box::new(move |owner| {
             let answer = request(owner);
-            // Before the answer: who asks for the health next sees what this request found.
+            // Update health before replying, so that the caller's next health check reflects this request.
             owner.report();
             let _ = send.send(answer);
         });

@@ -1,4 +1,4 @@
-//! The one owner of the database: runs on the store's thread, ends leases, and decides what a failing disk means.
+//! Owns the database on the store's thread: executes requests, expires leases and handles disk failures.
 
 use super::Options;
 use super::medium::Medium;
@@ -16,18 +16,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_domain::{Millis, Mono};
 
-/// How long a full or failing disk is left alone before it is tried again.
+/// Retry interval for a full or failing disk.
 const TRY_AGAIN: Millis = Millis(5_000);
-/// What is released of the reserve when a write for safety finds no room; the next slice of the same write is twice as
-/// large. Whoever filled the disk takes what is free at once: only what is not yet released is safe from them.
+/// Bytes of reserve released when a safety write finds no space, doubling on each retry of the write. Whatever filled
+/// the disk takes freed space immediately, so the reserve is released in small steps.
 const SLICE: u64 = 256 * 1024;
-/// The medium is told so often at the most how far the store has come: it syncs that, and a copy that somebody puts back is older.
+/// Minimum interval between recordings of the latest revision. Each one syncs, and a restored copy would be older than
+/// this anyway.
 const REMEMBER: Millis = Millis(1_000);
-/// A full disk is well again when so much is free beside a whole reserve: one that nothing was taken from says nothing.
+/// Free space needed beyond a full reserve to leave full mode. An intact reserve alone proves nothing.
 const ROOM: u64 = 1024 * 1024;
 const MEND: &str = "stop the server, keep the file aside, and restore a backup; Tidegate will not guess what was in it";
 
-/// What is not whole, as an error.
+/// Builds the error for a damaged file.
 pub(crate) fn damaged(file: &str, what: String) -> StoreError {
     StoreError::Corrupt { file: file.to_owned(), what, mend: MEND }
 }
@@ -43,20 +44,20 @@ pub(crate) struct Owner {
     try_again: Mono,
     last_error: Option<String>,
     health: Arc<Mutex<StoreHealth>>,
-    /// How often the file was opened.
+    /// Number of times the file was reopened.
     opened: Arc<AtomicU64>,
-    /// The newest revision, and the one that the medium was told.
+    /// The latest revision, and the one last recorded on the medium.
     newest: (u64, u64),
-    /// It is told no earlier.
+    /// Earliest time of the next recording.
     remember_at: Mono,
 }
 
-/// How far an opened database is trusted.
+/// How thoroughly to check a database on opening.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Check {
     /// Every page is checked.
     Whole,
-    /// What redb itself repairs and checks on opening suffices.
+    /// Only redb's own repair and checks on opening.
     AsRepaired,
 }
 
@@ -96,7 +97,7 @@ impl Owner {
         Ok(owner)
     }
 
-    /// A copy that was put back has forgotten what edges have been told since: they would be told older things.
+    /// Rejects a restored old copy, which would serve edges older state than they already have.
     fn is_the_newest(&mut self) -> Result<(), StoreError> {
         let (found, known) = (self.revision()?, self.medium.remembered()?);
         self.newest = (found, known);
@@ -105,7 +106,7 @@ impl Owner {
         }
         Ok(())
     }
-    /// Tells the medium how far the store has come.
+    /// Records the latest revision on the medium.
     pub(crate) fn remember(&mut self) {
         let (newest, told) = self.newest;
         if newest > told {
@@ -141,18 +142,18 @@ impl Owner {
         step(self).map_err(|f| self.explain(f, Changed::No))
     }
 
-    /// Opens and checks what stands on the medium, and reads the leases, each with its whole time before it.
+    /// Opens and checks the database, and loads the leases with their full TTL.
     fn load(&mut self, check: Check) -> Result<(), StoreError> {
         let name = self.medium.name();
         let corrupt = |what: String| damaged(&name, what);
         let len = self.medium.size().map_err(|e| self.explain(io_fail(e), Changed::No))?;
-        // redb takes an empty file for a wish to begin anew.
+        // redb would initialise an empty file as a new database.
         if len == 0 {
             return Err(corrupt("the file is empty".to_owned()));
         }
         let backend = self.medium.open().map_err(|e| self.explain(io_fail(e), Changed::No))?;
         let builder = self.options.builder();
-        // redb asserts where a file contradicts itself.
+        // redb panics on an inconsistent file.
         let opened = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let mut db = builder.create_with_backend(backend)?;
             if check == Check::Whole {
@@ -191,7 +192,7 @@ impl Owner {
         Ok(())
     }
 
-    /// Opening after a crash or a failed commit writes: where the disk has no room for that, the reserve has.
+    /// Opening after a crash or failed commit needs to write, so release reserve if the disk is full.
     fn load_with_reserve(&mut self, check: Check) -> Result<(), StoreError> {
         let mut slice = SLICE;
         loop {
@@ -203,7 +204,7 @@ impl Owner {
         }
     }
 
-    /// What a failed step means to the caller.
+    /// Converts a failure into the caller's error.
     fn explain(&self, fail: Fail, changed: Changed) -> StoreError {
         let corrupt = |what: String| damaged(&self.medium.name(), what);
         match fail {
@@ -239,7 +240,7 @@ impl Owner {
         self.try_again = (self.clock)() + TRY_AGAIN;
     }
 
-    /// Gives up to `slice` bytes of the reserve back to the disk; whether it gave any.
+    /// Frees up to `slice` bytes of the reserve. Returns whether any were freed.
     fn release(&mut self, slice: u64) -> bool {
         let left = self.medium.reserve_len();
         if left == 0 {
@@ -252,7 +253,7 @@ impl Owner {
         cut.is_ok()
     }
 
-    /// Fills the reserve; with it comes the ordinary mode.
+    /// Refills the reserve and, if that succeeds, returns to normal mode.
     fn refill(&mut self) {
         self.try_again = (self.clock)() + TRY_AGAIN;
         let wanted = self.options.reserve_bytes;
@@ -265,12 +266,12 @@ impl Owner {
         }
     }
 
-    /// Closes the database after a failure and opens it again; redb does no more work on it otherwise.
+    /// Closes and reopens the database after a failure, because redb refuses further work otherwise.
     fn reopen(&mut self, why: String) -> Result<(), StoreError> {
         self.last_error = Some(why);
         self.opened.fetch_add(1, Ordering::SeqCst);
         self.db = None;
-        // The check of every page is for the start of a process: here it would only keep everyone waiting.
+        // Checking every page is only for process start. Here it would block all callers.
         let opened = self.load_with_reserve(Check::AsRepaired);
         if opened.is_err() {
             self.mode = HealthMode::Down;
@@ -290,7 +291,7 @@ impl Owner {
         StoreError::unavailable(Reason::Disk, why, Changed::No)
     }
 
-    /// One durable write. After a failed commit the file itself is asked whether it took effect.
+    /// Performs one durable write. After a failed commit, the file is read to find out whether it took effect.
     fn write<T>(
         &mut self,
         urgency: Urgency,
@@ -325,7 +326,7 @@ impl Owner {
         };
         let fail = match run() {
             Ok(()) => None,
-            // The transaction was dropped before its commit: nothing changed and the database is well.
+            // The transaction was dropped before its commit, so nothing changed and the database is healthy.
             Err(Fail::Refused(e)) => return Err(e),
             Err(Fail::Record(e)) => return Err(self.explain(Fail::Record(e), Changed::No)),
             Err(Fail::Disk(e)) => Some(e),
@@ -377,7 +378,7 @@ impl Owner {
         Ok(self.hub.add(prefix, from, &history))
     }
 
-    /// Leases carry who may act: they are granted and ended from the reserve too.
+    /// Leases determine who may act, so granting and ending them may use the reserve.
     pub(crate) fn grant(&mut self, ttl: Millis) -> Result<LeaseId, StoreError> {
         let id = self.write(Urgency::Safety, |w| Ok((tables::grant(w, ttl)?, None)))?;
         self.leases.insert(id, (ttl, (self.clock)() + ttl));
@@ -390,7 +391,7 @@ impl Owner {
                 *end = now + *ttl;
                 Ok(*ttl)
             }
-            // Over, even where the disk has not yet let its keys go.
+            // The lease has expired, even if its keys are not yet deleted on disk.
             _ => Err(StoreError::NoLease { lease: lease.0 }),
         }
     }
@@ -415,13 +416,13 @@ impl Owner {
         }
         Ok(bytes)
     }
-    /// Frees room, so it may use the reserve.
+    /// Frees space, so it may use the reserve.
     pub(crate) fn remove_blobs(&mut self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
         self.write(Urgency::Safety, |w| Ok((tables::remove_blobs(w, hashes)?, None)))
     }
 
-    /// Ends the leases that are due and looks whether a bad disk is well again. Runs before every request too, so
-    /// that no answer shows a key whose lease is over.
+    /// Expires due leases and checks whether a failed disk has recovered. Also runs before every request, so that no
+    /// response shows a key whose lease has expired.
     pub(crate) fn tick(&mut self) {
         let now = (self.clock)();
         if now >= self.remember_at {
@@ -439,7 +440,7 @@ impl Owner {
         }
         let due: Vec<LeaseId> = self.leases.iter().filter(|(_, (_, end))| *end <= now).map(|(id, _)| *id).collect();
         for lease in due {
-            // A failed end is tried again at the next tick; nothing revives the lease until then.
+            // A failed revocation is retried at the next tick. The lease cannot be renewed meanwhile.
             if let Err(e) = self.revoke(lease) {
                 self.last_error = Some(e.to_string());
             }

@@ -1,4 +1,4 @@
-//! Everything as it stood at one revision, read beside the store's thread.
+//! A snapshot of the embedded store at one revision, read outside the store's thread.
 
 use super::tables::{self, Fail};
 use crate::api::Snapshot;
@@ -8,19 +8,19 @@ use redb::ReadTransaction;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A read transaction: what is written later takes other pages.
+/// Holds a read transaction. Later writes go to other pages.
 pub(crate) struct Still {
     pub(crate) txn: ReadTransaction,
     pub(crate) revision: u64,
     pub(crate) file: String,
-    /// How often the file was opened: now, and when this began.
+    /// The reopen counter, and its value when the snapshot began.
     pub(crate) opened: (Arc<AtomicU64>, u64),
 }
 
 impl Still {
     fn read<T>(&self, step: impl FnOnce(&ReadTransaction) -> Result<T, Fail>) -> Result<T, StoreError> {
         let read = step(&self.txn);
-        // A database that was opened anew after a failure of the disk knows nothing of this reader, and writes over its pages.
+        // A database reopened after a disk failure does not know of this reader and may overwrite its pages.
         if self.opened.0.load(Ordering::SeqCst) != self.opened.1 {
             let why = "the disk failed while the store was being read";
             return Err(StoreError::unavailable(Reason::Disk, why, Changed::No));

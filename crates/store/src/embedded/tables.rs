@@ -1,4 +1,4 @@
-//! The tables and what one transaction does to them.
+//! The redb tables and the transactions on them.
 
 use crate::api::{LeaseId, Op, Txn, TxnOutcome};
 use crate::error::StoreError;
@@ -10,7 +10,7 @@ use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use std::ops::Bound;
 use tidegate_domain::Millis;
 
-/// The format of these tables, behind redb's own.
+/// Schema version of these tables, separate from redb's file format.
 pub(crate) const FORMAT: u64 = 1;
 
 const META: TableDefinition<&str, u64> = TableDefinition::new("meta");
@@ -27,7 +27,7 @@ pub(crate) struct HistoryLimits {
     pub(crate) bytes: u64,
 }
 
-/// What stopped a step on the tables.
+/// A failed table operation.
 #[derive(Debug)]
 pub(crate) enum Fail {
     Disk(redb::Error),
@@ -80,7 +80,7 @@ fn set_meta(txn: &WriteTransaction, key: &str, value: u64) -> Step<()> {
     txn.open_table(META)?.insert(key, value)?;
     Ok(())
 }
-/// Counts write transactions of every kind: after a failed commit it tells whether that commit took effect.
+/// Counts every write transaction. After a failed commit, the counter shows whether it took effect.
 pub(crate) fn count(txn: &WriteTransaction) -> Step<u64> {
     let serial = meta_of(txn, "serial")? + 1;
     set_meta(txn, "serial", serial)?;
@@ -124,7 +124,7 @@ pub(crate) fn blobs(txn: &ReadTransaction, after: Option<BlobHash>, limit: usize
     for entry in blobs.range::<&[u8]>((start, Bound::Unbounded))?.take(limit) {
         let (hash, bytes) = entry?;
         let whole = hash.value().try_into().map(BlobHash);
-        let whole = whole.map_err(|_| RecordError::Malformed("a blob's name is no hash".to_owned()))?;
+        let whole = whole.map_err(|_| RecordError::Malformed("a blob's key is not a hash".to_owned()))?;
         found.push((whole, bytes.value().to_vec()));
     }
     Ok(found)
@@ -169,7 +169,7 @@ pub(crate) fn grant(txn: &WriteTransaction, ttl: Millis) -> Step<LeaseId> {
     Ok(LeaseId(id))
 }
 
-/// Ends a lease and takes its keys away under one revision.
+/// Ends a lease and deletes its keys in one revision.
 pub(crate) fn end_lease(txn: &WriteTransaction, lease: LeaseId, limits: HistoryLimits) -> Step<(u64, Option<Batch>)> {
     let mut gone = Vec::new();
     for entry in txn.open_table(LEASE_KEYS)?.range((lease.0, "")..)? {
@@ -254,7 +254,7 @@ fn write_batch(
     Ok((batch.revision, Some(batch)))
 }
 
-/// Adds to the history and forgets what is over the limits; the newest batch always stays.
+/// Appends to the history and compacts it to the limits. The newest batch always stays.
 fn remember(txn: &WriteTransaction, batch: &Batch, limits: HistoryLimits) -> Step<()> {
     let bytes = encode_batch(batch);
     let mut held = meta_of(txn, "history_bytes")? + bytes.len() as u64;

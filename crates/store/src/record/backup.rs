@@ -1,8 +1,9 @@
-//! A backup of a store as bytes: what it says of itself, blobs, keys with their values, and a hash of it all at its end.
+//! The backup file format: a header, blobs, keys with their values, and a trailing hash.
 //!
-//! Format 1: the line `tidegate backup 1`, then frames of one letter, a length in four bytes big-endian, and so many bytes. `H`: when it
-//! was made, milliseconds since 1970 in eight bytes big-endian, and by which program. `B`: a blob. `K`: keys and values, each
-//! after its length in four bytes big-endian. `E`, the last: SHA-256 of every byte before this frame.
+//! Format 1 is the line `tidegate backup 1` followed by frames. A frame is one letter, a four-byte big-endian length,
+//! and the body. `H`: the creation time as eight big-endian bytes of milliseconds since 1970, then the software
+//! version. `B`: a blob. `K`: keys and values, each preceded by a four-byte big-endian length. `E`, the last frame:
+//! SHA-256 of all preceding bytes.
 
 use ring::digest::{Context, SHA256};
 use std::io::{self, Read, Write};
@@ -10,30 +11,30 @@ use tidegate_domain::Wall;
 
 const FIRST: &[u8] = b"tidegate backup ";
 const FORMAT: &[u8] = b"1\n";
-/// No frame is longer: keys of one frame are at most what one transaction takes.
+/// Maximum frame size. A frame holds at most one transaction's worth of keys.
 const FRAME_MAX: usize = 4 * 1024 * 1024;
 
-/// Why a backup cannot be read. Reading it again gives the same, but where the disk failed.
+/// Why a backup cannot be read. Only I/O errors are worth retrying.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Something else.
-    #[error("it is no backup of Tidegate's store")]
+    /// The file is not a backup.
+    #[error("it is not a Tidegate store backup")]
     Foreign,
-    /// Made by a later program.
+    /// Written by a newer version.
     #[error("it was written by a newer Tidegate: use that one")]
     Newer,
-    /// Its end is missing.
+    /// The file is truncated.
     #[error("it is cut short: make it again, or take an older one")]
     Short,
-    /// It is not what was written.
+    /// The contents are corrupt.
     #[error("it is damaged ({0}): take another copy")]
     Damaged(&'static str),
-    /// The disk or the network.
+    /// A disk or network error.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// What a backup says of itself.
+/// A backup's header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupHead {
     /// When it was made.
@@ -42,10 +43,9 @@ pub struct BackupHead {
     pub version: String,
 }
 
-/// A part of a backup.
+/// One frame of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackupPart {
-    /// A blob.
     Blob(Vec<u8>),
     /// Keys and their values, in order.
     Keys(Vec<(String, Vec<u8>)>),
@@ -63,7 +63,7 @@ impl<W> std::fmt::Debug for BackupWriter<W> {
 }
 
 impl<W: Write> BackupWriter<W> {
-    /// Begins it.
+    /// Writes the header.
     ///
     /// # Errors
     /// Those of `out`.
@@ -83,7 +83,7 @@ impl<W: Write> BackupWriter<W> {
         self.bytes(&length(body)?)?;
         self.bytes(body)
     }
-    /// One more part.
+    /// Appends a part.
     ///
     /// # Errors
     /// Those of `out`; when the part is larger than 4 MiB.
@@ -100,7 +100,7 @@ impl<W: Write> BackupWriter<W> {
             }
         }
     }
-    /// Ends it. Without this it is cut short, and whoever reads it is told so.
+    /// Writes the trailing hash. Without it, readers report the backup as truncated.
     ///
     /// # Errors
     /// Those of `out`.
@@ -122,7 +122,7 @@ fn length(bytes: &[u8]) -> io::Result<[u8; 4]> {
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a part of a backup is too large"))
 }
 
-/// Reads a backup, part by part. What it gave counts only once [`Self::part`] has said that nothing more comes.
+/// Reads a backup part by part. The data is verified only once [`Self::part`] has returned `None`.
 pub struct BackupReader<R> {
     input: R,
     hash: Context,
@@ -136,10 +136,10 @@ impl<R> std::fmt::Debug for BackupReader<R> {
 }
 
 impl<R: Read> BackupReader<R> {
-    /// Reads what the backup says of itself.
+    /// Reads the header.
     ///
     /// # Errors
-    /// When it is none, or of another format.
+    /// When the input is not a backup, or has another format.
     pub fn begin(mut input: R) -> Result<Self, BackupError> {
         let mut first = [0; FIRST.len() + FORMAT.len()];
         let read = fill(&mut input, &mut first)?;
@@ -159,7 +159,7 @@ impl<R: Read> BackupReader<R> {
         reader.head = BackupHead { at: Wall(i64::from_be_bytes(*at)), version };
         Ok(reader)
     }
-    /// What it says of itself.
+    /// Returns the header.
     #[must_use]
     pub fn head(&self) -> &BackupHead {
         &self.head
@@ -184,10 +184,10 @@ impl<R: Read> BackupReader<R> {
         }
         Ok((kind, body))
     }
-    /// The next part; none at its end, after the whole was compared with its hash.
+    /// Returns the next part, or `None` at the end once the hash is verified.
     ///
     /// # Errors
-    /// When it is cut short, damaged, or goes on after its end.
+    /// When the backup is truncated, damaged, or has trailing data.
     pub fn part(&mut self) -> Result<Option<BackupPart>, BackupError> {
         if self.ended {
             return Ok(None);
@@ -226,7 +226,7 @@ fn keys(mut body: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
     body.is_empty().then_some(keys)
 }
 
-/// Reads until `into` is full or nothing more comes; how many bytes came.
+/// Reads until `into` is full or the input ends, and returns the number of bytes read.
 fn fill(input: &mut impl Read, into: &mut [u8]) -> io::Result<usize> {
     let mut read = 0;
     while read < into.len() {

@@ -1,4 +1,4 @@
-//! Content-addressed blobs: their hash, and how a value too large for one is cut into several.
+//! Content-addressed blobs, and chunking of values too large for one blob.
 
 use crate::record::codec::RecordError;
 use prost::Message;
@@ -9,7 +9,7 @@ use tidegate_proto::record as w;
 pub const BLOB_MAX: usize = 512 * 1024;
 /// Payload of one leaf: leaves room for its frame.
 const LEAF_MAX: usize = BLOB_MAX - 16;
-/// The largest value in bytes that may be chunked: bounds what a reader is made to hold.
+/// The largest value that may be chunked, in bytes. Bounds a reader's memory use.
 pub const VALUE_MAX: usize = 1 << 30;
 
 /// SHA-256 of a stored blob.
@@ -44,13 +44,13 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
 /// A value as blobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunked {
-    /// Names the whole value.
+    /// The hash that identifies the whole value.
     pub root: BlobHash,
-    /// What to store, parts before the root.
+    /// Blobs to store, chunks before the root.
     pub blobs: Vec<(BlobHash, Vec<u8>)>,
 }
 
-/// Why a value could not be put together.
+/// Why a value could not be chunked or reassembled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BlobError {
     /// A blob is not in the store. Nothing was changed.
@@ -59,12 +59,10 @@ pub enum BlobError {
     /// A blob's bytes do not hash to its name: the store is damaged. Nothing was changed; do not retry.
     #[error("blob {0} is damaged: its bytes have another hash")]
     Damaged(BlobHash),
-    /// The bytes are no blob of ours. Nothing was changed; do not retry.
+    /// The bytes are not a valid blob. Nothing was changed; do not retry.
     #[error("blob {hash} cannot be read: {error}")]
     Unreadable {
-        /// Which.
         hash: BlobHash,
-        /// Why.
         error: RecordError,
     },
     /// The value is larger than [`VALUE_MAX`]. Nothing was changed; do not retry.
@@ -111,7 +109,7 @@ fn fetch(hash: BlobHash, get: &impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<w
     blob.kind.ok_or_else(|| unreadable(RecordError::Kind { expected: "blob" }))
 }
 
-/// Blobs that a value consists of, its root included: what must be kept while the value is.
+/// Returns the hashes of a value's blobs, including its root. All must be retained as long as the value is.
 ///
 /// # Errors
 /// When the root is missing, damaged or unreadable.
@@ -142,10 +140,10 @@ fn split_parts(root: BlobHash, w::Manifest { length, parts }: &w::Manifest) -> R
     Ok(parts.chunks_exact(32).map(hash).collect())
 }
 
-/// Puts the value named `root` together again, checking every hash on the way.
+/// Reassembles the value with hash `root`, verifying every hash.
 ///
 /// # Errors
-/// When a blob is missing, damaged or no blob of ours.
+/// When a blob is missing, damaged or invalid.
 pub fn assemble(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<Vec<u8>, BlobError> {
     let manifest = match fetch(root, &get)? {
         w::blob::Kind::Leaf(bytes) => return Ok(bytes),

@@ -1,5 +1,5 @@
-//! The envelope of every record and the rules of reading one: known version, right kind, and no byte that this
-//! version would not have written itself.
+//! The record envelope and strict decoding: the version must be known, the kind must match, and the bytes must be
+//! exactly what this version would write.
 
 use prost::Message;
 use tidegate_proto::record as w;
@@ -7,57 +7,56 @@ use tidegate_proto::record as w;
 /// The version that this build writes, and the only one it reads.
 pub const FORMAT: u32 = 1;
 
-/// Why a record could not be read. Nothing was changed, and reading the same bytes again gives the same answer.
+/// Why a record could not be read. Retrying with the same bytes will not help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// Not protobuf of these messages: damaged or cut short.
+    /// Invalid protobuf: damaged or truncated.
     #[error("the record cannot be decoded: {0}")]
     Malformed(String),
     /// Written by another version of the format.
     #[error("the record has format {found}, this build reads {known}; use the build that wrote it")]
     Version {
-        /// What the record says.
+        /// The record's version.
         found: u32,
-        /// What this build knows.
+        /// This build's version.
         known: u32,
     },
-    /// A record, but of something else.
+    /// A valid record of another kind.
     #[error("the record holds no {expected}")]
     Kind {
-        /// What was asked for.
+        /// The expected kind.
         expected: &'static str,
     },
-    /// Holds fields this build does not know, or is encoded otherwise than this build would.
+    /// The record has unknown fields or a non-canonical encoding.
     #[error("the record has fields or an encoding that this build would not have written")]
     NotCanonical,
-    /// A value that the domain does not have.
+    /// A field holds a value that the domain type does not allow.
     #[error("field `{field}` holds {what}")]
     Value {
-        /// Which field.
         field: &'static str,
-        /// What stands there.
+        /// The invalid value.
         what: String,
     },
 }
 
-/// Fails because `field` is not there.
+/// Builds the error for a missing `field`.
 pub(crate) fn missing(field: &'static str) -> RecordError {
     RecordError::Value { field, what: "nothing".to_owned() }
 }
-/// Fails because of what stands in `field`.
+/// Builds the error for an invalid value in `field`.
 pub(crate) fn bad(field: &'static str, what: impl std::fmt::Display) -> RecordError {
     RecordError::Value { field, what: what.to_string() }
 }
 
-/// One domain value and its message. Both directions take the value apart without `..`: a new field on either side
-/// does not compile until it is carried.
+/// Converts between a domain value and its message. Both directions destructure without `..`, so a new field on either
+/// side fails to compile until it is handled.
 pub(crate) trait Wire: Sized {
     type Msg;
     fn to_wire(&self) -> Self::Msg;
     fn from_wire(msg: Self::Msg) -> Result<Self, RecordError>;
 }
 
-/// A record of its own: a [`Wire`] value with a place in the envelope.
+/// A [`Wire`] value that is a top-level record, with its own variant in the envelope.
 pub(crate) trait Sealed: Wire {
     const KIND: &'static str;
     fn wrap(msg: Self::Msg) -> w::record::Body;
@@ -88,7 +87,7 @@ pub(crate) fn encode<T: Sealed>(value: &T) -> Vec<u8> {
 /// Decodes what [`encode`] wrote, and nothing else.
 pub(crate) fn decode<T: Sealed>(bytes: &[u8]) -> Result<T, RecordError> {
     let record = w::Record::decode(bytes).map_err(|e| RecordError::Malformed(e.to_string()))?;
-    // The version first: a newer record may well have fields that are unknown here.
+    // Check the version first, because a newer record may have unknown fields.
     if record.version != FORMAT {
         return Err(RecordError::Version { found: record.version, known: FORMAT });
     }
@@ -98,11 +97,11 @@ pub(crate) fn decode<T: Sealed>(bytes: &[u8]) -> Result<T, RecordError> {
     }
     let kind = RecordError::Kind { expected: T::KIND };
     let value = record.body.and_then(T::unwrap).ok_or(kind).and_then(T::from_wire)?;
-    // The value may have forms that the message has more than one of (an unsorted set): only ours is taken.
+    // A value may have several encodings (an unsorted set, for example). Only the canonical one is accepted.
     if encode(&value) == bytes { Ok(value) } else { Err(RecordError::NotCanonical) }
 }
 
-/// Declares the public pair of functions and the place in the envelope of a record.
+/// Declares a record's public encode and decode functions and its envelope variant.
 macro_rules! record {
     ($($(#[$doc:meta])* $encode:ident, $decode:ident, $ty:ty, $variant:ident, $kind:literal;)*) => {$(
         impl $crate::record::codec::Sealed for $ty {

@@ -1,4 +1,4 @@
-//! The record of one database: who may write, and how far a failover is.
+//! Encodes a database's record: which member may write, and the failover phase.
 
 use crate::record::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
 use crate::record::scalars::{health, health_out, jurisdiction};
@@ -8,10 +8,10 @@ use tidegate_domain::{
 };
 use tidegate_proto::record as w;
 
-/// Key of a store under which it says which life it is in: eight bytes, big-endian; there is none in its first one.
+/// Key of the store's incarnation, eight bytes big-endian. Absent in the first incarnation.
 pub const INCARNATION: &str = "databases/incarnation";
 
-/// What the keys of all databases' records begin with.
+/// Key prefix of all database records.
 pub const DATABASES: &str = "databases/of/";
 
 /// Key of the record of the database with this name.

@@ -1,4 +1,4 @@
-//! The report: reasons, moves, alarms.
+//! Encodes the planner's report: reasons, moves and alarms.
 
 use crate::record::codec::{RecordError, Wire, all, all_back, missing, narrow, need, record};
 use crate::record::scalars::{bps, bps_out, health, health_out, jurisdiction, kind, kind_out};

@@ -1,4 +1,4 @@
-//! The fleet as a record.
+//! Encodes the fleet.
 
 use crate::record::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
 use crate::record::kubernetes::unless_empty;

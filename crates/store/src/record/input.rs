@@ -1,6 +1,6 @@
-//! A decision's input at rest: fleet and mask are values of their own, shared by all decisions that were made under them.
+//! Stores a decision's input. The fleet and the mask are separate blobs, shared by all decisions made under them.
 //!
-//! Inputs were once kept whole, and are read so too: a decision on somebody's disk goes on replaying.
+//! Inputs stored as one value by older versions are still read, so that their decisions keep replaying.
 
 use crate::record::blob::{BlobError, BlobHash, assemble, chunk};
 use crate::record::codec::{RecordError, Wire, hash, need, record};
@@ -11,18 +11,18 @@ use std::sync::Arc;
 use tidegate_domain::{CycleInput, Mono, State, View};
 use tidegate_proto::record as w;
 
-/// A cycle's input with the names of its two large parts in their place.
+/// A cycle's input, with hashes in place of the fleet and the mask.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InputParts {
     /// Root of the fleet.
     pub fleet: BlobHash,
     /// Root of the mask.
     pub mask: BlobHash,
-    /// The kernel's memory.
+    /// The planner's state.
     pub state: State,
-    /// What was seen.
+    /// The planner's view.
     pub view: View,
-    /// When.
+    /// Time of the cycle.
     pub now: Mono,
 }
 
@@ -56,15 +56,15 @@ impl Wire for InputParts {
 /// An input as blobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkedInput {
-    /// Names the whole input.
+    /// The hash that identifies the whole input.
     pub root: BlobHash,
-    /// Names its fleet, which may be named by others too.
+    /// The fleet's hash, which other inputs may share.
     pub fleet: BlobHash,
-    /// What to store, parts before what names them.
+    /// Blobs to store, each before any blob that refers to it.
     pub blobs: Vec<(BlobHash, Vec<u8>)>,
 }
 
-/// Cuts an input into blobs, fleet and mask apart.
+/// Splits an input into blobs, with separate ones for the fleet and the mask.
 ///
 /// # Errors
 /// When a part is larger than blobs may hold.
@@ -81,22 +81,22 @@ pub fn chunk_input(input: &CycleInput) -> Result<ChunkedInput, BlobError> {
 /// Why an input could not be read. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InputError {
-    /// It is not whole in the store.
+    /// A blob is missing or damaged.
     #[error(transparent)]
     Blob(#[from] BlobError),
-    /// It is there, but this build does not read it.
+    /// This build cannot decode the input.
     #[error(transparent)]
     Record(#[from] RecordError),
 }
 
-/// Puts the input named `root` together again, checking every hash on the way.
+/// Reassembles the input with hash `root`, verifying every hash.
 ///
 /// # Errors
-/// When a blob of it is missing or damaged, or this build does not read it.
+/// When a blob is missing or damaged, or this build cannot decode it.
 pub fn read_input(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<CycleInput, InputError> {
     let bytes = assemble(root, &get)?;
     let InputParts { fleet, mask, state, view, now } = match decode_input_parts(&bytes) {
-        // Of the time when inputs were kept whole.
+        // Older versions stored the input as one value.
         Err(RecordError::Kind { .. }) => return Ok(decode_cycle_input(&bytes)?),
         parts => parts?,
     };

@@ -1,4 +1,4 @@
-//! The journal: decisions and events, each entry holding the hash of the one before it.
+//! The journal: a hash chain of decisions and events.
 
 use crate::record::blob::{BlobHash, sha256};
 use crate::record::codec::{RecordError, Wire, all, all_back, hash, missing, narrow, need, record};
@@ -9,36 +9,36 @@ use tidegate_domain::{
 };
 use tidegate_proto::record as w;
 
-/// One decision: enough to run it again and to compare the bytes.
+/// A recorded decision, with enough data to replay it and compare the output bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// Unique, rising.
+    /// Unique and increasing.
     pub id: u64,
-    /// When.
+    /// When it was made.
     pub at: Wall,
-    /// Generation of the plan that came of it.
+    /// Generation of the resulting plan.
     pub generation: u64,
     /// The controller's term.
     pub term: u64,
-    /// Generation it was planned upon.
+    /// The generation that it was based on.
     pub parent_generation: u64,
     /// The encoded cycle input.
     pub input: BlobHash,
-    /// First and last journal sequence of the events since the decision before.
+    /// First and last journal sequence of the events since the previous decision.
     pub input_range: (u64, u64),
-    /// Configuration.
+    /// The configuration revision.
     pub fleet: Revision,
     /// SHA-256 of the policy bundle.
     pub policy: [u8; 32],
-    /// Version of the kernel that decided.
+    /// Version of the planner that made it.
     pub kernel_version: String,
     /// Seed handed to the cycle; 0 where it takes none.
     pub seed: u64,
     /// SHA-256 of the encoded cycle output.
     pub output_hash: [u8; 32],
-    /// What moved, in names.
+    /// The moves, by name.
     pub moves: Vec<MoveSummary>,
-    /// All of it in one line, as followers were told.
+    /// One-line summary, as sent to subscribers.
     pub summary: String,
 }
 
@@ -49,45 +49,41 @@ pub struct MoveSummary {
     pub class: String,
     /// Client group.
     pub group: Name,
-    /// Why it moves.
+    /// The kind of move.
     pub kind: MoveKind,
-    /// Part of the demand that changes place.
+    /// Share of the demand that moves.
     pub share: Bps,
-    /// The cause in words.
+    /// Human-readable cause.
     pub why: String,
 }
 
-/// A plan that stands: what servers publish after a restart.
+/// The committed plan, which servers publish after a restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedPlan {
-    /// Rises with every commit.
+    /// Increases with every commit.
     pub generation: u64,
     /// The term under which it was committed.
     pub term: u64,
-    /// The revision whose indexes the plan holds.
+    /// The revision that the plan's indexes refer to.
     pub fleet: Revision,
-    /// The decision it came of.
+    /// The decision that produced it.
     pub decision: u64,
-    /// The plan.
     pub plan: Plan,
-    /// The encoded fleet: root of its blobs.
+    /// Root hash of the encoded fleet.
     pub fleet_blob: BlobHash,
-    /// As [`tidegate_domain::State::returning`]: what was left to fill when the plan was committed.
+    /// As [`tidegate_domain::State::returning`]: the regions still to refill when the plan was committed.
     pub returning: Vec<RegionIx>,
     /// As [`tidegate_domain::State::displaced`].
     pub displaced: Vec<Displaced>,
-    /// Ramps that were under way. Without times: a clock of another process means nothing here, every wait starts anew.
+    /// Ramps in progress. Times are omitted because another process's clock is meaningless, so every wait restarts.
     pub ramps: Vec<UnderWay>,
 }
 
-/// A ramp without its times.
+/// A ramp in progress, without its times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnderWay {
-    /// Class.
     pub class: ClassIx,
-    /// Group.
     pub group: GroupIx,
-    /// Why.
     pub kind: MoveKind,
 }
 
@@ -98,205 +94,192 @@ pub struct Entry {
     pub sequence: u64,
     /// When it was written.
     pub at: Wall,
-    /// Hash of the encoded entry before; zeros in the first.
+    /// Hash of the previous encoded entry. Zeros in the first entry.
     pub previous_hash: [u8; 32],
-    /// What happened.
     pub body: EntryBody,
 }
 
-/// What an entry holds.
+/// The content of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EntryBody {
-    /// A decision.
     Decision(Decision),
-    /// An event.
     Event(Event),
 }
 
-/// Something that happened, who did it and why.
+/// An event, with its actor and reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// A token's subject, or the part of Tidegate that acted.
+    /// A token's subject, or the Tidegate component that acted.
     pub subject: Subject,
-    /// Why; empty where there is none.
+    /// The reason given, or empty.
     pub reason: String,
-    /// What.
     pub kind: EventKind,
-    /// The decision that it belongs to: of a verdict the first one made with it known, of an answer the one answered.
+    /// The related decision. For a verdict, the first one made with it known. For an ACK or NACK, the one answered.
     pub decision: Option<u64>,
 }
 
 /// Kinds of events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EventKind {
-    /// A drain was asked for.
+    /// A drain was requested.
     DrainRequested {
-        /// The drain.
+        /// Drain id.
         id: u64,
-        /// Of what.
         place: Place,
-        /// Of this service, or all.
+        /// The service, or `None` for all.
         service: Option<Name>,
-        /// Ends by itself.
+        /// Expiry time.
         until: Option<Wall>,
     },
-    /// A place may fill again.
+    /// A location may receive traffic again.
     Restored {
-        /// Which.
         place: Place,
-        /// Of this service, or all.
+        /// The service, or `None` for all.
         service: Option<Name>,
     },
-    /// A drain reached its end.
+    /// A drain expired.
     DrainExpired {
-        /// The drain.
+        /// Drain id.
         id: u64,
-        /// Of what.
         place: Place,
-        /// Of this service, or all.
+        /// The service, or `None` for all.
         service: Option<Name>,
     },
-    /// The switch was turned off.
+    /// Automation was paused.
     AutomationPaused {
         /// For this kind of move.
         kind: MoveKind,
-        /// Ends by itself.
+        /// Expiry time.
         until: Option<Wall>,
     },
-    /// The switch was turned on.
+    /// Automation was resumed.
     AutomationResumed {
         /// For this kind of move.
         kind: MoveKind,
     },
-    /// Another configuration holds.
+    /// A new configuration was applied.
     ConfigReloaded {
-        /// Before.
+        /// Previous revision.
         from: Revision,
-        /// Now.
+        /// New revision.
         to: Revision,
-        /// Asked for with leave to remove much.
+        /// Whether `--yes-remove` allowed large removals.
         yes_remove: bool,
-        /// Asked for with leave for losses that have no plan.
+        /// Whether `--accept-gap` allowed failures that have no plan.
         accept_gap: bool,
-        /// These losses.
+        /// Those failures.
         gaps: Vec<String>,
     },
-    /// A configuration that one edge tries first has come to another stage.
+    /// A canary rollout reached another stage.
     RolloutMoved {
-        /// The rollout.
+        /// Rollout id.
         id: u64,
         /// Its configuration.
         to: Revision,
-        /// The edge.
+        /// The canary edge.
         edge: String,
-        /// The stage.
+        /// The new stage.
         stage: RolloutStage,
-        /// Why, in words.
+        /// Human-readable reason.
         words: String,
     },
     /// A request was refused.
     Refused {
-        /// What was asked, as a noun: `the drain of aws`.
+        /// The request as a noun phrase, such as `the drain of aws`.
         asked: String,
-        /// Why it was refused, and what would lift it.
+        /// The reason and the remedy.
         why: String,
     },
-    /// A subscriber took a version.
+    /// A subscriber acknowledged a version.
     Acked {
         /// xDS node id.
         node: String,
         /// `CDS`, `EDS`.
         resource_type: String,
-        /// The version.
         version: String,
         /// The plan's generation that it carries.
         generation: u64,
     },
-    /// A subscriber refused a version; its last good one stays.
+    /// A subscriber rejected a version and keeps its last good one.
     Nacked {
         /// xDS node id.
         node: String,
         /// `CDS`, `EDS`.
         resource_type: String,
-        /// The version.
         version: String,
-        /// The subscriber's words.
+        /// The subscriber's error message.
         words: String,
     },
     /// An alarm began.
     AlarmRaised {
-        /// In words.
+        /// The alarm's text.
         alarm: String,
     },
     /// An alarm ended.
     AlarmCleared {
-        /// In words.
+        /// The alarm's text.
         alarm: String,
     },
     /// A verdict changed.
     VerdictChanged {
         /// `aws`, `aws/us-east-1` or an endpoint.
         accused: String,
-        /// Before.
+        /// Previous health.
         from: Health,
-        /// Now.
+        /// New health.
         to: Health,
-        /// The votes in words.
+        /// Human-readable summary of the votes.
         evidence: String,
     },
-    /// Ramps stand still.
+    /// Ramps were paused.
     RampsPaused,
-    /// Ramps go on.
+    /// Ramps were resumed.
     RampsResumed,
-    /// Something was found, or is over, that is no verdict on a place for all: a prober that is cut off.
+    /// A finding other than a verdict began or ended, such as a prober being cut off.
     FindingChanged {
         /// `prober aws-1`.
         about: String,
         /// `cut off`.
         finding: String,
-        /// Whether it stands now.
+        /// Whether the finding is now active.
         stands: bool,
-        /// In words.
+        /// Human-readable evidence.
         evidence: String,
     },
-    /// A person ordered another primary. Written before the order is carried out; a refusal may still follow.
+    /// An operator requested a new primary. Written before the command runs, so a rejection may still follow.
     DatabaseOrdered {
-        /// Of which database.
         database: String,
-        /// As a noun: `a switchover of payroll to pg-b`.
+        /// The command as a noun phrase, such as `a switchover of payroll to pg-b`.
         order: String,
     },
     /// A join token was given to a new prober.
     ProberInvited {
         /// For this vantage.
         vantage: Name,
-        /// Ends by itself.
+        /// Expiry time.
         until: Wall,
     },
-    /// A prober was handed the gossip's keyring for its token.
+    /// A prober exchanged its token for the gossip keyring.
     ProberJoined {
         /// As this vantage.
         vantage: Name,
     },
-    /// Running ramps were abandoned where they stood.
+    /// Running ramps were aborted at their current weights.
     RampsAborted,
-    /// A person's word on a provider's own API, over what the probes see.
+    /// An operator overrode the probed health of a provider's API.
     ApiSaid {
-        /// Whose.
         provider: Name,
-        /// In trouble, else well.
+        /// `true` for impaired, `false` for healthy.
         trouble: bool,
-        /// Ends by itself.
+        /// Expiry time.
         until: Wall,
     },
-    /// Such a word was taken back or reached its end.
+    /// An API override was cleared or expired.
     ApiWordEnded {
-        /// On whose API.
         provider: Name,
     },
-    /// This controller may act under a new term.
+    /// A server became leader in a new term.
     TermTaken {
-        /// The term.
         term: u64,
     },
     /// A server started.
@@ -312,7 +295,7 @@ record! {
     encode_entry, decode_entry, Entry, Entry, "journal entry";
 }
 
-/// The end of a chain: what the next entry must name.
+/// The end of the chain, which the next entry must refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Link {
     /// Sequence of the last entry; 0 before the first.
@@ -334,25 +317,24 @@ impl Entry {
     }
 }
 
-/// Where a chain breaks.
+/// A break in the hash chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the journal breaks at entry {sequence}: {fault}")]
 pub struct BrokenAt {
-    /// The first entry that does not follow.
+    /// The first entry that does not follow its predecessor.
     pub sequence: u64,
-    /// How.
     pub fault: Fault,
 }
 
-/// How a chain breaks.
+/// The kind of break.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// Another sequence than the next stands there.
+    /// The sequence number is not the next one.
     Gap {
-        /// The next would have been this.
+        /// The expected sequence number.
         expected: u64,
     },
-    /// It names another hash than the entry before it has.
+    /// The entry's `previous_hash` does not match the previous entry.
     Hash,
 }
 impl std::fmt::Display for Fault {
@@ -372,8 +354,8 @@ pub fn verify_chain<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Result<
     verify_chain_from(Link::default(), entries).map(|_| ())
 }
 
-/// Checks the part of a journal that follows `after`; returns its end. Compare that with a remembered end to notice
-/// that the last entries were cut off or the very last was changed.
+/// Verifies the entries that follow `after` and returns their end. Compare it with the stored end to detect truncation
+/// or a changed last entry.
 ///
 /// # Errors
 /// At the first entry that does not follow the one before it.

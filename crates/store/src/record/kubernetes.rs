@@ -1,4 +1,4 @@
-//! Clusters, placements and pod counts in records.
+//! Encodes clusters, placements and pod counts.
 
 use crate::record::codec::{RecordError, Wire, bad, missing, narrow, need};
 use crate::record::money::{alike, values};

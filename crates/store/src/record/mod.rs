@@ -1,9 +1,7 @@
-//! Records: versioned protobuf of every value that is persisted or replayed, both ways; the journal with its hash
-//! chain; replay.
+//! Versioned protobuf encodings of every value that is persisted or replayed, the hash-chained journal, and replay.
 //!
-//! Owns the bytes. Refuses to decide anything, to touch a disk, and to guess: bytes that this build would not have
-//! written itself are an error. Indexes are kept only beside the fleet revision that gives them meaning; the journal
-//! speaks in names.
+//! The crate does no I/O. Decoding is strict: bytes that this build would not have written are an error. Indexes are
+//! stored only together with their fleet revision, and the journal uses names.
 
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 

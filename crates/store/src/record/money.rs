@@ -1,4 +1,5 @@
-//! Economics, rulings and books as records. Their messages have the domain's own fields, so one table carries them all.
+//! Encodes economics, cost decisions and cost state. Their messages mirror the domain types, so macros generate the
+//! conversions.
 
 use crate::record::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
 use crate::record::scalars::{basis, basis_out, bps, bps_out, method, method_out, money, money_out};
@@ -11,20 +12,19 @@ use tidegate_domain::{
 };
 use tidegate_proto::record as w;
 
-/// The books of weighing, as a server keeps them over a restart.
+/// Cost state that a server saves across restarts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptBooks {
-    /// Gives their indexes a meaning.
+    /// The fleet that the state's indexes refer to.
     pub fleet: Arc<Fleet>,
-    /// The books.
     pub books: Arc<Books>,
 }
 
 record! {
-    encode_kept_books, decode_kept_books, KeptBooks, KeptBooks, "set of books";
+    encode_kept_books, decode_kept_books, KeptBooks, KeptBooks, "cost state";
 }
 
-/// Structs and their fields; after `;` the messages that must be there.
+/// Implements `Wire` for structs whose message has the same fields. Fields after `;` are required messages.
 macro_rules! alike {
     ($($name:ident { $($field:ident),* $(; $($inner:ident),*)? })*) => {$(
         impl Wire for $name {
@@ -64,7 +64,7 @@ alike! {
     KeptBooks { ; fleet, books }
 }
 
-/// A value, what stands for it in a message, and the two ways.
+/// Implements `Wire` for a value, given its wire type and both conversions.
 macro_rules! values {
     ($($name:ty => $msg:ty, |$v:ident| $to:expr, $from:expr;)*) => {$(
         impl Wire for $name {

@@ -1,4 +1,4 @@
-//! Standing intents by name, so that they outlive a change of the fleet: an index means another place then.
+//! Stores active intents by name, so that they survive fleet changes that reassign indexes.
 
 use crate::record::codec::{RecordError, Wire, need, record};
 use crate::record::scalars::name;
@@ -10,23 +10,19 @@ use tidegate_proto::record as w;
 /// [`Intents`] with names in place of indexes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NamedIntents {
-    /// The drains.
     pub drains: Vec<NamedDrain>,
-    /// The restores.
     pub restores: Vec<NamedRestore>,
-    /// The switch.
     pub automation: Automation,
     /// As [`Intents::ramps_paused`].
     pub ramps_paused: bool,
     /// As [`Intents::ramps_aborted_until`].
     pub ramps_aborted_until: Option<Wall>,
-    /// Words on providers' APIs.
+    /// Overrides of provider API health.
     pub api_words: Vec<NamedApiWord>,
 }
 /// An [`ApiWord`] by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedApiWord {
-    /// Whose API.
     pub provider: Name,
     /// As [`ApiWord::trouble`].
     pub trouble: bool,
@@ -44,7 +40,7 @@ pub struct NamedDrain {
     pub id: u64,
     /// Provider or region.
     pub place: Place,
-    /// Service, or all.
+    /// The service, or `None` for all.
     pub service: Option<Name>,
     /// As [`Drain::until`].
     pub until: Option<Wall>,
@@ -62,7 +58,7 @@ pub struct NamedDrain {
 pub struct NamedRestore {
     /// Provider or region.
     pub place: Place,
-    /// Service, or all.
+    /// The service, or `None` for all.
     pub service: Option<Name>,
     /// As [`Restore::at`].
     pub at: Wall,
@@ -98,7 +94,7 @@ record! {
 }
 
 impl NamedIntents {
-    /// Names what `intents` point to in `fleet`; an index that `fleet` does not have is left out.
+    /// Converts the indexes in `intents` to names, dropping any that `fleet` does not have.
     #[must_use]
     pub fn of(intents: &Intents, fleet: &Fleet) -> Self {
         let Intents { drains, restores, automation, ramps_paused, ramps_aborted_until, api_words } = intents;
@@ -140,7 +136,8 @@ impl NamedIntents {
         }
     }
 
-    /// The same intents in the indexes of `fleet`, and the drains (by id) whose place or service it no longer has.
+    /// Converts names to the indexes of `fleet`. Also returns the ids of drains whose location or service no longer
+    /// exists.
     #[must_use]
     pub fn resolve(&self, fleet: &Fleet) -> (Intents, Vec<u64>) {
         let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_words } = self;

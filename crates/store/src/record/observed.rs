@@ -1,4 +1,4 @@
-//! What comes in: policy's mask, the view, standing intents.
+//! Encodes the planner's inputs: the policy mask, the view and active intents.
 
 use crate::record::codec::{RecordError, Wire, all, all_back, bad, hash, missing, narrow, need, record};
 use crate::record::kubernetes::unless_empty;
@@ -14,7 +14,8 @@ use tidegate_proto::record as w;
 record! {
     encode_mask, decode_mask, Mask, Mask, "mask";
     encode_view, decode_view, View, View, "view";
-    /// Places are indexes here: to keep intents over a change of the fleet use [`crate::record::NamedIntents`].
+    /// Locations are stored as indexes. Use [`crate::record::NamedIntents`] for intents that must survive a fleet
+    /// change.
     encode_intents, decode_intents, Intents, Intents, "set of intents";
 }
 
@@ -74,7 +75,7 @@ impl Wire for View {
             traffic: all(traffic),
             endpoints: all(endpoints),
             lost_members: lost_members.iter().map(|m| u32::from(m.vantage.0)).collect(),
-            // Records from before they had a time are written as they were.
+            // Older records have no times, and must re-encode to the same bytes.
             lost_since: match lost_members.iter().all(|m| m.since == Mono(0)) {
                 true => Vec::new(),
                 false => lost_members.iter().map(|m| m.since.0).collect(),

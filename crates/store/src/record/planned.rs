@@ -1,4 +1,4 @@
-//! Plans, the kernel's memory, verdicts, and the whole input and output of a cycle.
+//! Encodes plans, planner state, verdicts, and a cycle's whole input and output.
 
 use crate::record::codec::{RecordError, Wire, all, all_back, missing, narrow, need, record};
 use crate::record::scalars::{
@@ -14,7 +14,7 @@ use tidegate_proto::record as w;
 
 record! {
     encode_plan, decode_plan, Plan, Plan, "plan";
-    encode_state, decode_state, State, State, "kernel state";
+    encode_state, decode_state, State, State, "planner state";
     encode_verdict, decode_verdict, Verdict, Verdict, "verdict";
     encode_cycle_input, decode_cycle_input, CycleInput, CycleInput, "cycle's input";
     encode_cycle_output, decode_cycle_output, CycleOutput, CycleOutput, "cycle's output";

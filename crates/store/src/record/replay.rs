@@ -1,4 +1,4 @@
-//! Running a decision again: the same input through the same code must give the same bytes.
+//! Replays a decision: the same input through the same code must give the same bytes.
 
 use crate::record::blob::{BlobError, BlobHash, sha256};
 use crate::record::codec::RecordError;
@@ -7,60 +7,58 @@ use crate::record::journal::Decision;
 use crate::record::planned::encode_cycle_output;
 use tidegate_domain::{CycleInput, CycleOutput};
 
-/// What a replay found.
+/// The result of a replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplayOutcome {
     /// Whether the bytes are the same.
     pub same: bool,
-    /// SHA-256 of the encoded output, on record.
+    /// SHA-256 of the recorded output.
     pub expected_hash: [u8; 32],
-    /// SHA-256 of the encoded output, now.
+    /// SHA-256 of the replayed output.
     pub got_hash: [u8; 32],
-    /// The kernel that decided, where it is not the one that ran now: then other bytes prove nothing.
+    /// The planner version that made the decision, if it differs from this one. A mismatch then proves nothing.
     pub other_kernel: Option<String>,
-    /// What the cycle says now.
+    /// The replayed output.
     pub output: CycleOutput,
 }
 
-/// Why a decision could not be run again. Nothing was changed.
+/// Why a decision could not be replayed. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
-    /// Its input is not whole in the store.
+    /// A blob of its input is missing or damaged.
     #[error("the input of decision {id} cannot be read: {error}")]
     Input {
-        /// Decision.
+        /// Decision id.
         id: u64,
-        /// Why.
         error: BlobError,
     },
-    /// Its input is there, but this build does not read it.
+    /// This build cannot decode its input.
     #[error("the input of decision {id} cannot be decoded: {error}")]
     Decode {
-        /// Decision.
+        /// Decision id.
         id: u64,
-        /// Why.
         error: RecordError,
     },
-    /// The input belongs to another fleet revision or another policy than the decision names.
+    /// The input's fleet revision or policy differs from the decision's.
     #[error("decision {id} names another {what} than its input holds")]
     Mismatch {
-        /// Decision.
+        /// Decision id.
         id: u64,
         /// `fleet revision` or `policy`.
         what: &'static str,
     },
 }
 
-/// The hash by which a decision remembers its output.
+/// Computes the output hash that a decision records.
 #[must_use]
 pub fn output_hash(output: &CycleOutput) -> [u8; 32] {
     sha256(&encode_cycle_output(output))
 }
 
-/// Runs `decision` again by `run` (the cycle of the kernel of this `version`) on the recorded input.
+/// Replays `decision` on its recorded input with `run`, the cycle of planner version `version`.
 ///
 /// # Errors
-/// When the input cannot be had: a replay on anything else would prove nothing.
+/// When the input cannot be loaded or does not match the decision.
 pub fn replay(
     decision: &Decision,
     blobs: impl Fn(BlobHash) -> Option<Vec<u8>>,

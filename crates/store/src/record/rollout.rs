@@ -1,4 +1,4 @@
-//! Configurations that were sent: a row for each, which is their history and the way back to an earlier one.
+//! Rollout rows, one per submitted configuration. They form the history and allow rolling back to an earlier one.
 
 use crate::record::blob::BlobHash;
 use crate::record::codec::{RecordError, Wire, hash, record};
@@ -6,40 +6,39 @@ use crate::record::scalars::{revision, stage, stage_out};
 use tidegate_domain::{Revision, RolloutStage, Subject, Wall};
 use tidegate_proto::record as w;
 
-/// One configuration on its way, or what came of it.
+/// One configuration's rollout, in progress or finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rollout {
-    /// Rises with every one.
+    /// Increases with every rollout.
     pub id: u64,
     /// When it was sent.
     pub at: Wall,
-    /// Who sent it.
+    /// The submitter.
     pub by: Subject,
-    /// Why.
+    /// The submitter's reason.
     pub reason: String,
-    /// The fleet that stood then; zeros before the first.
+    /// The previous fleet revision. Zeros for the first.
     pub from: Revision,
-    /// Its own.
+    /// The new fleet revision.
     pub to: Revision,
     /// Root of its documents.
     pub documents: BlobHash,
-    /// What it changes, in lines for people.
+    /// Human-readable list of changes.
     pub changes: Vec<String>,
-    /// The edge that tries it before all others; empty: it was given to all at once.
+    /// The canary edge. Empty if all edges got the configuration at once.
     pub edge: String,
     /// Its client group.
     pub group: String,
-    /// The decision that made the trial's plan; 0: there was no trial.
+    /// The decision that made the canary's plan, or 0 if there was no canary.
     pub decision: u64,
-    /// Where that decision stands in the journal.
+    /// Journal sequence of that decision.
     pub sequence: u64,
     /// Root of that plan, encoded as a committed one.
     pub plan: Option<BlobHash>,
-    /// How far it is.
     pub stage: RolloutStage,
-    /// Why it is there, in a sentence.
+    /// Human-readable reason for the current stage.
     pub why: String,
-    /// When it was taken by all, or taken back.
+    /// When it was promoted or rolled back.
     pub ended: Option<Wall>,
 }
 

@@ -1,13 +1,12 @@
-//! Rows of the store: what stands behind a key, what one transaction changed, a lease.
+//! Encodes the store's own records: rows, change batches, leases and the leader row.
 
 use crate::record::codec::{RecordError, Wire, record};
 use tidegate_domain::Millis;
 use tidegate_proto::record as w;
 
-/// What stands behind a key.
+/// A key's value and metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// The value.
     pub value: Vec<u8>,
     /// Revision that created the key.
     pub created: u64,
@@ -15,40 +14,40 @@ pub struct Row {
     pub modified: u64,
     /// Writes since it was created, from 1.
     pub version: u64,
-    /// The lease it hangs on.
+    /// The lease that the key is attached to.
     pub lease: Option<u64>,
 }
 
-/// What one revision changed.
+/// The changes made by one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// The revision.
     pub revision: u64,
-    /// Keys in the order of the transaction; none: deleted.
+    /// Keys in transaction order. `None` means deleted.
     pub changes: Vec<(String, Option<Row>)>,
 }
 
-/// A lease at rest. Waits are stored whole and start again in full: no deadline is kept.
+/// A stored lease. Only the TTL is stored, not a deadline, so it restarts in full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseRow {
-    /// Its number, never given twice.
+    /// Lease id, never reused.
     pub id: u64,
-    /// How long it lives after every sign of life.
+    /// Lifetime after each keep-alive.
     pub ttl: Millis,
 }
 
-/// Which of several servers on one store drives.
+/// The leader row of servers that share a store.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Driver {
-    /// Its term: rises with every change of hands.
+    /// The leader's term, which increases with every takeover.
     pub term: u64,
-    /// Changes with every sign of life. Says nothing else.
+    /// Changes with every heartbeat. The value has no other meaning.
     pub beat: u64,
-    /// Its name.
+    /// The leader's name.
     pub name: String,
     /// Its operator API, as a URL.
     pub api: String,
-    /// It hears too few probers to see an outage: whoever hears them is to take over at once.
+    /// Set when the leader gets too few prober reports to see an outage. A server that gets them should take over
+    /// immediately.
     pub yields: bool,
 }
 

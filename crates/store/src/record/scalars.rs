@@ -1,4 +1,4 @@
-//! Names, units, times and the small enums of the domain, as they stand in messages.
+//! Wire conversions for the domain's names, units, times and small enums.
 
 use crate::record::codec::{RecordError, Wire, bad, hash, missing};
 use tidegate_domain::{
@@ -33,7 +33,7 @@ pub(crate) fn money_out(value: PicoDollars) -> Vec<u8> {
     value.0.to_be_bytes().to_vec()
 }
 
-/// An enum of the domain and its numbers on the wire; 0 and unknown numbers are refused.
+/// Maps a domain enum to its wire numbers. 0 and unknown numbers are rejected.
 macro_rules! numbers {
     ($($to:ident, $from:ident, $domain:ident, $wire:ident { $($variant:ident),* };)*) => {$(
         pub(crate) fn $to(value: $domain) -> i32 {

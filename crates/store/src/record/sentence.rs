@@ -1,4 +1,4 @@
-//! One sentence for a person about everything that stands in the journal. The log, the CLI and the console print it.
+//! Renders each journal entry as one sentence, for the log, the CLI and the console.
 
 use crate::record::journal::{Decision, Entry, EntryBody, Event, EventKind};
 use crate::record::named::Place;
@@ -44,7 +44,7 @@ fn word(health: Health) -> &'static str {
 }
 
 impl Entry {
-    /// What happened, in one sentence without the time.
+    /// Describes the entry in one sentence, without its time.
     #[must_use]
     pub fn sentence(&self) -> String {
         match &self.body {
@@ -55,7 +55,7 @@ impl Entry {
 }
 
 impl Decision {
-    /// What was decided, in one sentence.
+    /// Describes the decision in one sentence.
     #[must_use]
     pub fn sentence(&self) -> String {
         let Self { id, generation, moves, .. } = self;
@@ -78,7 +78,7 @@ impl Decision {
 }
 
 impl Event {
-    /// What happened, who did it and why, in one sentence.
+    /// Describes the event, its actor and its reason in one sentence.
     #[must_use]
     pub fn sentence(&self) -> String {
         let who = &self.subject.0;
@@ -142,9 +142,9 @@ impl Event {
                 format!("{who} said that the API of {provider} is {word}{}", until(Some(*end)))
             }
             EventKind::ApiWordEnded { provider } => {
-                format!("{who} ended the word on the API of {provider}; what the probes see counts again")
+                format!("{who} ended the override for the API of {provider}; probes determine its health again")
             }
-            EventKind::TermTaken { term } => format!("{who} drives under term {term}"),
+            EventKind::TermTaken { term } => format!("{who} became leader in term {term}"),
             EventKind::Started { version } => format!("{who} started, version {version}"),
         };
         format!("{what}{because}.")

@@ -1,4 +1,4 @@
-//! Every backend against the one list of checks, and against each other on arbitrary histories.
+//! Runs the conformance checks on each backend, and compares the backends on random histories.
 
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ fn what_was_written_is_there_after_a_restart() {
     assert_eq!(store.get_blob(blob).unwrap(), Some(b"body".to_vec()));
     assert_eq!(store.watch("", 1).unwrap().try_next().unwrap().unwrap().changes.len(), 2, "history outlives a restart");
     hand.pass(Millis(999));
-    assert!(store.get("l").unwrap().is_some(), "a wait starts again in full");
+    assert!(store.get("l").unwrap().is_some(), "the TTL restarts in full");
     hand.pass(Millis(1));
     assert!(store.get("l").unwrap().is_none());
     assert!(store.get("a").unwrap().is_some());
@@ -122,7 +122,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a caller sees of one step.
+/// Runs one step and returns its observable result.
 fn take(store: &dyn Store, step: &Step) -> String {
     match step {
         Step::Txn(txn) => format!("{:?}", store.txn(txn.clone())),

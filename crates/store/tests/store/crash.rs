@@ -1,5 +1,5 @@
-//! The power goes at every write and sync boundary, in every way; the disk runs full; the file is damaged. What stands
-//! there afterwards is the old state or the new one, or a clear refusal.
+//! Injects power cuts at every write and sync boundary, full disks, and file damage. The store must come back in the
+//! old or the new state, or report a clear error.
 
 use crate::disk::{Disk, Tear};
 use tidegate_domain::Millis;
@@ -17,7 +17,7 @@ fn open(disk: &Disk, hand: &Hand) -> Result<Embedded, StoreError> {
 fn body(step: u64) -> Vec<u8> {
     vec![step as u8; 9000]
 }
-/// Step `n` takes the store from revision n-1 to n, and a body to go with it.
+/// Step `n` takes the store from revision n-1 to n, and stores a blob.
 fn take(store: &Embedded, step: u64) -> Result<(), StoreError> {
     store.put_blob(&body(step), Urgency::Ordinary)?;
     let value = step.to_string();
@@ -53,13 +53,13 @@ fn whole(store: &Embedded) -> u64 {
     }
     step
 }
-/// Works on `disk` until it ends or the power goes; returns the steps that were acknowledged.
+/// Runs steps on `disk` until they end or the power is cut. Returns the last acknowledged step.
 fn work(disk: &Disk, from: u64) -> u64 {
     let Ok(store) = open(disk, &Hand::default()) else { return from };
     (from + 1..=STEPS).take_while(|step| take(&store, *step).is_ok()).last().unwrap_or(from)
 }
 
-/// Returns the number of cuts, and how many of the lying disks were refused.
+/// Returns the number of cuts, and how many disks that lied about a sync were rejected.
 fn cut_everywhere(base: &Disk, from: u64) -> (usize, usize) {
     let clean = base.after_power_cut();
     assert_eq!(work(&clean, from), STEPS);
@@ -83,7 +83,8 @@ fn cut_everywhere(base: &Disk, from: u64) -> (usize, usize) {
             cuts += 1;
             let store = match open(&later, &Hand::default()) {
                 Ok(store) => store,
-                // Where writes pass a sync that was promised, no file can be whole for certain: then it must say so.
+                // If writes are reordered across a sync, integrity cannot be guaranteed, so the store must report
+                // damage.
                 Err(StoreError::Corrupt { .. }) if matches!(tear, Tear::Lied(_)) => {
                     refused += 1;
                     continue;
@@ -154,7 +155,7 @@ fn a_full_disk_takes_safety_moves_only_and_recovers() {
     assert_eq!((store.health().mode, store.health().reserve_bytes), (HealthMode::Full, 256 * 1024));
     hand.pass(Millis(5000));
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written);
-    assert_eq!(store.health().mode, HealthMode::Full, "a whole reserve is no sign of room beside it");
+    assert_eq!(store.health().mode, HealthMode::Full, "an intact reserve does not prove that there is free space");
     // An hour of moves, one in ten seconds.
     let mut safe = 0;
     for i in 0..360 {
@@ -222,7 +223,7 @@ fn who_takes_all_that_is_free_does_not_take_the_reserve() {
     let written = fill(&store);
     disk.compete();
     assert_eq!(store.health().reserve_bytes, RESERVE, "the disk is full, and nothing of the reserve is let go yet");
-    // Each move brings a body that nothing in the file has room for; the room that it leaves over is taken at once.
+    // Each move adds a blob that needs new space, and the competing process immediately takes what is left over.
     let mut moves = 0_u8;
     let refusal = loop {
         let body = vec![moves; 100_000];

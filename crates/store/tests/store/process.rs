@@ -1,4 +1,4 @@
-//! Real files and real processes: killed at any time, two at once, files cut short or gone.
+//! Tests with real files and processes: kills at random times, concurrent opens, and truncated or missing files.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -12,8 +12,8 @@ use tidegate_store::{BlobHash, Embedded, Op, Options, Store, StoreError, Txn, Ur
 const KILLS: u64 = 100;
 const CHILD: &str = "TIDEGATE_STORE_TEST_CHILD";
 
-/// A child holds all that its parent had open until it has begun its own program: the lock of a store that another test has just
-/// closed, too.
+/// Until it execs, a forked child holds its parent's open files, including the lock of a store that another test has
+/// just closed.
 static FORKS: Mutex<()> = Mutex::new(());
 
 fn without_forks() -> MutexGuard<'static, ()> {
@@ -25,8 +25,8 @@ fn open(dir: &Path) -> Result<Embedded, StoreError> {
     Embedded::open(&dir.join("store"), options, Hand::default().clock())
 }
 
-/// What the child does until it is killed: every step is one transaction over two keys and a body before it. It prints
-/// a step when it was acknowledged.
+/// The child process, which runs until killed. Each step stores a blob, commits one multi-key transaction, and prints
+/// the step once it is acknowledged.
 #[test]
 fn child() {
     let Ok(dir) = std::env::var(CHILD) else { return };
@@ -41,7 +41,7 @@ fn child() {
             Op::put("right", value),
         ]);
         assert_eq!(store.txn(txn).unwrap().revision, step);
-        // The test's own frame prints lines too: mark ours.
+        // The test harness prints lines too, so mark ours.
         writeln!(out, "\nacknowledged {step}").unwrap();
         out.flush().unwrap();
     }
@@ -70,7 +70,7 @@ fn run_and_kill(dir: &Path, acks: u64, spin: u64) -> u64 {
     }
     (0..spin).for_each(|_| std::hint::spin_loop());
     kill(Pid::from_raw(child.id() as i32), Signal::SIGKILL).unwrap();
-    // What the pipe still holds was acknowledged as well.
+    // Lines still in the pipe were acknowledged too.
     last = lines.filter_map(step).last().unwrap_or(last);
     assert!(!child.wait().unwrap().success());
     last
@@ -161,7 +161,7 @@ fn an_old_copy_that_was_put_back_is_refused() {
     assert!(matches!(e, StoreError::Older { found: 1, known: k, .. } if k == known));
     std::fs::write(&path, &newest).unwrap();
     assert_eq!(open(dir.path()).unwrap().revision().unwrap(), known);
-    // Who takes the directory away begins anew.
+    // Removing the directory starts a new store.
     std::fs::remove_dir_all(dir.path().join("store")).unwrap();
     assert_eq!(open(dir.path()).unwrap().revision().unwrap(), 0);
 }

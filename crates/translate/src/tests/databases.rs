@@ -1,4 +1,4 @@
-//! TCP routes: who gets them, where they lead, and which change ends sessions.
+//! Database TCP routes: which groups get them, their upstreams, and which changes close sessions.
 
 use super::fixture::{EDGE_DE, EDGE_US, EU, country, fleet};
 use crate::databases::{DatabaseRoute, Role, Upstream};
@@ -33,7 +33,7 @@ fn neither_a_group_nor_a_member_outside_the_permitted_set_is_routed() {
     assert_eq!(members(&readers.translate(&fleet, EDGE_DE).unwrap().0), 1);
     let abroad = route(Role::Writer(Epoch(1)), &["gcp/us-east4"]);
     assert_eq!(members(&abroad.translate(&fleet, EDGE_DE).unwrap().0), 0);
-    assert!(abroad.fault(&fleet).unwrap().contains("stands in gcp/us-east4, where payroll/eu is not permitted"));
+    assert!(abroad.fault(&fleet).unwrap().contains("is in gcp/us-east4, where payroll/eu is not permitted"));
 }
 
 #[test]

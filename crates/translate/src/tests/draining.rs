@@ -1,5 +1,5 @@
-//! A running Envoy and a place that drains: what it gets (nothing new), what it keeps (open streams), what is reported.
-//! Skipped, with a line, on a machine without Envoy.
+//! Tests a draining location against a running Envoy: it gets no new requests, keeps its open streams and is still
+//! reported. Skipped, with a message, if Envoy is not installed.
 
 use super::envoy::{at, params, present};
 use super::fixture::{AWS_DE, AZURE_NL, EDGE_DE, EU, PER_REGION, fleet, plan, routed};
@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 const HOST: &str = "host: payroll.example\r\nx-residency: eu\r\n";
 
-/// A region's backend: counts requests, holds `/stream` open until `end`, and hangs up on everybody when `dead`.
+/// A region's backend. Counts requests, holds `/stream` open until `end`, and drops all connections when `dead`.
 #[derive(Default)]
 struct Place {
     requests: AtomicUsize,
@@ -115,7 +115,7 @@ impl LoadReportingService for Reports {
 }
 
 impl Reports {
-    /// What the report after next says of a region: all of its period lies after this call.
+    /// A region's counts in the report after next, whose whole period lies after this call.
     fn next(&self, region: &str) -> (u64, u64) {
         let read = || self.0.lock().expect("not poisoned").clone();
         let now = read().0;
@@ -184,7 +184,7 @@ fn start(dir: &Path, fleet: &Fleet, load: SocketAddr) -> (Running, SocketAddr, S
     launch(dir, &config)
 }
 
-/// Envoy's own page: the health that it was told of the hosts at a port.
+/// Health flags of the hosts at a port, from Envoy's admin page.
 fn told(admin: SocketAddr, port: u16) -> Option<String> {
     let (_, body) = ask(admin, "GET", "/clusters", "host: admin\r\n")?;
     let line = format!("payroll/eu::127.0.0.1:{port}::health_flags::");
@@ -221,7 +221,7 @@ fn a_draining_place_gets_nothing_new_keeps_its_streams_and_is_reported() {
         assert!(head.starts_with("HTTP/1.1 200") && body == "1", "{head} {body}");
     }
     assert_eq!(reports.next("aws/eu-central-1"), (0, there), "the open streams are still reported, and nothing new");
-    // Everything else is dead: tries, retries to other priorities, ejection; nothing goes to the draining place.
+    // All other hosts are dead. Neither retries nor ejection may send traffic to the draining location.
     azure.dead.store(true, Ordering::SeqCst);
     for method in ["GET", "POST"].repeat(30) {
         assert_eq!(status(edge, method), "HTTP/1.1 503 Service Unavailable", "{method}");
@@ -237,13 +237,13 @@ fn a_draining_place_gets_nothing_new_keeps_its_streams_and_is_reported() {
     assert_eq!(reports.next("aws/eu-central-1"), (0, there));
     aws.end.store(true, Ordering::SeqCst);
     until("nothing open is reported", || Some(()).filter(|()| reports.next("aws/eu-central-1") == (0, 0)));
-    // Control: a place that is back carries, or the counts above say nothing.
+    // Control: a restored location must get traffic, or the counts above prove nothing.
     publish(dir.path(), &fleet, both);
-    until("it carries again", || Some(()).filter(|()| ask(edge, "GET", "/", HOST).is_some_and(|a| a.1 == "0")));
+    until("traffic to the restored location", || Some(()).filter(|()| ask(edge, "GET", "/", HOST).is_some_and(|a| a.1 == "0")));
     assert!(count() > before);
 }
 
-/// The first line of an answer. Envoy keeps a connection that it refused on for a second, which nobody here waits for.
+/// The status line of a response. Does not wait for the close, which Envoy delays by a second after a refusal.
 fn status(edge: SocketAddr, method: &str) -> String {
     let mut stream = TcpStream::connect(edge).expect("connects");
     stream.set_read_timeout(Some(Duration::from_secs(5))).expect("set");
@@ -261,7 +261,7 @@ fn open(edge: SocketAddr) -> TcpStream {
     stream
 }
 
-/// More of the stream comes, more than what may lie in buffers.
+/// Whether the stream still delivers data once its buffers are drained.
 fn flows(stream: &mut TcpStream) -> bool {
     stream.set_nonblocking(true).expect("set");
     let mut all = [0; 65_536];

@@ -1,4 +1,5 @@
-//! A running Envoy whose group has no cluster, served by the real engine: skipped, with a line, on a machine without it.
+//! A running Envoy whose group has no cluster, served by the real engine. Skipped, with a message, if Envoy is not
+//! installed.
 
 use super::envoy::{at, params, present};
 use super::fixture::{EDGE_US, EU, OPEN, US_CA, fleet, plan};
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use tidegate_domain::{GroupIx, Serving};
 use tidegate_xds::server::{AdmitAll, Engine, EngineConfig, Limits, NoObserver, Snapshot, TokioClock, Variant};
 
-/// Publishes what `group` is told; where the server is.
+/// Publishes the resources of `group`. Returns the engine and its port.
 fn serve(runtime: &tokio::runtime::Runtime, all: &[crate::EncodedGroup], group: GroupIx) -> (Engine, u16) {
     let variant = Variant::new("edge-us");
     let engine = Engine::new(EngineConfig {
@@ -31,7 +32,7 @@ fn serve(runtime: &tokio::runtime::Runtime, all: &[crate::EncodedGroup], group: 
     (engine, port)
 }
 
-/// It opens its listener and says why nothing is served, instead of waiting for clusters for ever.
+/// Envoy opens its listener and explains the refusal, instead of waiting for clusters forever.
 #[test]
 fn an_envoy_without_any_cluster_refuses_in_words() {
     if !present() {

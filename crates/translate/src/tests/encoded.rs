@@ -1,4 +1,4 @@
-//! What the encoder keeps, against what translating anew gives.
+//! Compares the encoder's cached output with translating from scratch.
 
 use super::any_plan;
 use super::fixture::{AWS_DE, AZURE_NL, EDGE_DE, EDGE_US, EU, OPEN, fleet, plan, routed};
@@ -79,7 +79,7 @@ fn only_what_changed_is_encoded() {
     step(&mut encoder, &plan, &resolved);
     plan.splits[0] = routed(EU, EDGE_DE, &[(AWS_DE, 5_000), (AZURE_NL, 5_000)], vec![]);
     step(&mut encoder, &plan, &resolved);
-    // The other group is told what the first one is: nothing more to encode but its routes.
+    // The second group gets the same assignment as the first, so only its routes are encoded.
     plan.splits[5] = tidegate_domain::ClassSplit { group: EDGE_US, ..plan.splits[4].clone() };
     assert_eq!(plan.splits[5].class, OPEN);
     step(&mut encoder, &plan, &resolved);
@@ -105,7 +105,7 @@ fn another_fleet_starts_anew() {
     assert_eq!(told(&got), told_anew(&two, &plan, &none));
 }
 
-/// `count` services of one class each, over the fixture's regions, told to both groups.
+/// `count` services of one class each, across the fixture's regions, routed for both groups.
 fn large(count: usize) -> (Fleet, Plan) {
     let mut fleet = fleet();
     let (service, class, endpoints) =
@@ -137,7 +137,7 @@ fn large(count: usize) -> (Fleet, Plan) {
     (fleet, plan)
 }
 
-/// One class of a thousand services is reweighted for two groups: what a publication cost, and costs.
+/// Reweights one class among a thousand services for two groups, and compares cached with uncached encoding time.
 #[test]
 fn a_reweight_among_a_thousand_services_is_cheap() {
     let ((fleet, mut plan), none) = (large(1_000), Resolved::new());
@@ -162,6 +162,6 @@ fn a_reweight_among_a_thousand_services_is_cheap() {
             |group: GroupIx| got[group.at()].resources.iter().find(|r| key(r).1 == "s0/open" && key(r).0 == "EDS");
         assert!(Arc::ptr_eq(shared(EDGE_DE).expect("there"), shared(EDGE_US).expect("there")));
     }
-    println!("a reweight of 1 in 1,000 services, 2 groups: {kept:?}, all of it anew {whole:?}");
+    println!("a reweight of 1 in 1,000 services, 2 groups: {kept:?} cached, {whole:?} from scratch");
     assert!(kept * 5 < whole, "{kept:?} against {whole:?}");
 }

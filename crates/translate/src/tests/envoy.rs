@@ -1,4 +1,4 @@
-//! The real Envoy reads what is sent: skipped, with a line, on a machine without it.
+//! Validates the generated configuration with a real Envoy. Skipped, with a message, if Envoy is not installed.
 
 use super::fixture::{EDGE_DE, fleet, plan};
 use crate::bootstrap::{CLUSTERS_FILE, HostPort, LISTENERS_FILE, Params, Source, envoy, files};
@@ -29,14 +29,14 @@ pub(super) fn params(source: Source) -> Params {
 pub(super) fn present() -> bool {
     let found = Command::new("envoy").arg("--version").output().is_ok_and(|o| o.status.success());
     if !found {
-        // `cargo xtask test` says that nothing real may be missing.
+        // `cargo xtask test` requires all real dependencies to be present.
         assert!(!std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required"), "no `envoy` on the path");
         println!("skipped: no `envoy` on the path");
     }
     found
 }
 
-/// `envoy --mode validate` on a file; its words where it refuses.
+/// Runs `envoy --mode validate` on a file. Returns its error output on failure.
 fn validate(path: &Path) -> Result<(), String> {
     let out = Command::new("envoy")
         .args(["--mode", "validate", "--log-level", "warning", "-c"])
@@ -109,7 +109,7 @@ fn ads_part() -> Bootstrap {
     all
 }
 
-/// Assignments and routes inside, as the files hold them; and Envoy does find a fault that is put in.
+/// Envoy accepts the files, with assignments and routes inline, and detects an injected error.
 #[test]
 fn envoy_accepts_the_files_and_not_a_broken_one() {
     if !present() {
@@ -119,7 +119,7 @@ fn envoy_accepts_the_files_and_not_a_broken_one() {
     let clusters: Vec<Cluster> = unpack(&of[0].1);
     let listeners: Vec<Listener> = unpack(&of[1].1);
     assert_eq!(check("files", &static_bootstrap(clusters.clone(), listeners.clone())), Ok(()));
-    // Control: a route to a cluster that is not there must be refused, or the check says nothing.
+    // Control: a route to a missing cluster must be rejected, or the check proves nothing.
     let fault = check("broken", &static_bootstrap(clusters[..1].to_vec(), listeners)).expect_err("one cluster is gone");
     assert!(fault.contains("payroll/open"), "{fault}");
 }

@@ -1,4 +1,4 @@
-//! Endpoints by host name: what is listed for them, and places where none is resolved.
+//! Endpoints given by host name: which addresses are listed, and locations where none resolves.
 
 use super::fixture::fleet;
 use super::{fixture, read_assignment};
@@ -56,7 +56,7 @@ fn who_sends_a_configuration_learns_which_names_lead_nowhere() {
     let faults = judge(&old, &new, &none).expect_err("nothing is left of the service");
     assert_eq!(faults.len(), 1, "{faults:?}");
     assert!(faults[0].starts_with("payroll") && faults[0].contains("host-7.example"), "{faults:?}");
-    // It is so already: another change must not wait for a resolver.
+    // The service already has no address, so other changes must not be blocked on DNS.
     assert!(judge(&new, &new, &none).is_ok_and(|note| note.is_some()));
 }
 
@@ -75,5 +75,5 @@ fn what_listens_at_an_address_is_known_by_it() {
     let cluster = format!("{service}/any");
     assert_eq!((find(&resolved(2), &cluster, 2), find(&resolved(2), &cluster, 1)), (Some(0), Some(1)));
     assert_eq!((find(&resolved(2), &cluster, 3), find(&resolved(2), "other/any", 1)), (None, None));
-    assert_eq!(find(&resolved(1), &cluster, 1), None, "two endpoints: it cannot be told whose it is");
+    assert_eq!(find(&resolved(1), &cluster, 1), None, "an address shared by two endpoints is ambiguous");
 }

@@ -1,4 +1,4 @@
-//! A running Envoy on loopback, fed by the files: skipped, with a line, on a machine without it.
+//! A running Envoy on loopback, configured from files. Skipped, with a message, if Envoy is not installed.
 
 use super::envoy::{params, present};
 use super::fixture::{EDGE_DE, EDGE_US, PER_REGION, fleet, plan};
@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Ends its process when the test does.
+/// Kills the process on drop.
 pub(super) struct Running(Child);
 impl Drop for Running {
     fn drop(&mut self) {
@@ -20,7 +20,7 @@ impl Drop for Running {
     }
 }
 
-/// Tries until there is something, at most ten seconds.
+/// Retries until `attempt` returns a value, for at most ten seconds.
 pub(super) fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
     for _ in 0..500 {
         if let Some(found) = attempt() {
@@ -99,8 +99,8 @@ pub(super) fn launch(dir: &Path, bootstrap: &serde_json::Value) -> (Running, Soc
     (running, admin, edge)
 }
 
-/// Weights are kept, refusals say why, and with every place of priority 0 gone the plan's first spill ring carries:
-/// no place beyond it, and no forbidden one, sees a request.
+/// Weights are honoured and refusals give a reason. When all of priority 0 is down, the first spill ring takes the
+/// traffic, and no later ring or forbidden location sees a request.
 #[test]
 fn a_running_envoy_follows_the_plan_and_its_spill_order() {
     if !present() {
@@ -111,7 +111,7 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
     for (i, endpoint) in fleet.endpoints.iter_mut().enumerate() {
         endpoint.host = "127.0.0.1".to_owned();
         let region = i / PER_REGION;
-        // Nothing listens where Belgium should be: a port taken and given back at once.
+        // Belgium is down: its port is bound and released at once.
         endpoint.port = match region {
             3 => TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a port").port(),
             _ => backend(region),
@@ -131,12 +131,13 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
         assert!(head.starts_with("HTTP/1.1 200"), "{head}");
         *seen.entry(body).or_default() += 1;
     }
-    // Envoy deals localities by turns; where in the turn it starts is its own choice.
+    // Envoy picks localities by weighted round robin, from an arbitrary starting point.
     let first = seen.get("0").copied().unwrap_or(0);
     assert!(first.abs_diff(60) <= 3 && seen.keys().all(|k| k == "0" || k == "1"), "60 % and 40 %: {seen:?}");
 
     let open = "host: open.example\r\n";
-    // Priority 0 of `open` is Belgium alone: until both of its hosts are ejected some fail, then the ring carries.
+    // Priority 0 of `open` is only Belgium. Some requests fail until both its hosts are ejected; then the spill ring
+    // takes over.
     until("the spill ring", || {
         Some(()).filter(|()| ask(edge, "POST", "/", open).is_some_and(|a| a.0.contains(" 200")))
     });
@@ -144,7 +145,7 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
         let (head, body) = ask(edge, method, "/", open).expect("an answer");
         assert!(head.starts_with("HTTP/1.1 200") && (body == "0" || body == "1"), "{head} {body}");
     }
-    // A change of protocol: refused by Envoy itself, but on the route without a time the backend is asked.
+    // Envoy refuses protocol upgrades, except on the route without a timeout, where they reach the backend.
     let change = format!("{eu}connection: upgrade\r\nupgrade: websocket\r\n");
     let (head, _) = ask(edge, "GET", "/", &change).expect("an answer");
     assert!(head.starts_with("HTTP/1.1 403"), "{head}");

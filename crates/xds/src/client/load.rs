@@ -1,8 +1,7 @@
-//! Load reports: `envoy.service.load_stats.v3.LoadReportingService`, the sending end.
+//! Client for `envoy.service.load_stats.v3.LoadReportingService` (LRS).
 //!
-//! Owns the protocol: running totals in, what is new since the last report out, at the interval that the server asks
-//! for. A report that could not be sent loses nothing: its counts are in the next one, which says over what time.
-//! Refuses to know what a cluster or a place means, and to bother a server other than the one the caller names.
+//! Turns running totals into deltas and sends them at the interval the server requests. If a report cannot be sent, its
+//! counts go into the next one, which states the longer period. Reports go only to the server the caller selects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -29,120 +28,120 @@ use super::shell::{ClientConfig, ClientError, endpoint, status_text};
 /// Bounds on the interval that a server may ask for.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
-/// Where a server does not say.
+/// Interval used when the server does not specify one.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Rows (a cluster at a place) in one report; those in order beyond it are left out.
+/// Maximum rows (cluster and locality pairs) per report. Later rows are omitted.
 const ROWS_MAX: usize = 20_000;
-/// Endpoints in one report; those in order beyond it are counted in their places alone.
+/// Maximum endpoints per report. Later endpoints count only towards their locality.
 const ENDPOINTS_MAX: usize = 20_000;
 
-/// Requests of one cluster at one place, counted since the process began.
+/// Request counts for one cluster in one locality since process start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PlaceTotals {
     /// `locality.region`
     pub region: String,
     /// `locality.zone`
     pub zone: String,
-    /// Requests sent there, ever.
+    /// Total requests sent.
     pub issued: u64,
-    /// Of those, answered well.
+    /// Requests that succeeded.
     pub successful: u64,
-    /// Of those, failed by the endpoint's doing.
+    /// Requests that failed because of the endpoint.
     pub errors: u64,
-    /// Requests and streams that are unfinished now.
+    /// Requests and streams in flight.
     pub in_progress: u64,
-    /// What was measured of requests, each name once.
+    /// Request metrics, one per name.
     pub metrics: Vec<MetricTotals>,
-    /// The same by endpoint, each once.
+    /// The same counts per endpoint.
     pub endpoints: Vec<EndpointTotals>,
 }
 
-/// Requests of one cluster at one endpoint, counted since the process first sent there.
+/// Request counts for one endpoint of a cluster since the process first sent to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndpointTotals {
-    /// Where it listens.
+    /// Endpoint address.
     pub address: SocketAddr,
-    /// Requests sent there, ever.
+    /// Total requests sent.
     pub issued: u64,
-    /// Of those, answered well.
+    /// Requests that succeeded.
     pub successful: u64,
-    /// Of those, failed by the endpoint's doing.
+    /// Requests that failed because of the endpoint.
     pub errors: u64,
-    /// What was measured of requests, each name once.
+    /// Request metrics, one per name.
     pub metrics: Vec<MetricTotals>,
 }
 
-/// One named measure of the requests of a place or an endpoint, summed since the process began.
+/// A named request metric for a locality or endpoint, summed since process start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MetricTotals {
-    /// Its name.
+    /// Metric name.
     pub name: &'static str,
-    /// Requests that it was measured of, ever.
+    /// Total requests measured.
     pub finished: u64,
-    /// The sum, in the unit that the name says.
+    /// Sum of the values, in the unit given by the name.
     pub total: u64,
 }
 
-/// One cluster's places. A place may be here that its assignment no longer lists: it is reported all the same.
+/// Totals for one cluster. Localities that are no longer in its assignment are still reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterTotals {
-    /// Its name.
+    /// Cluster name.
     pub cluster: String,
-    /// Each place once.
+    /// One entry per locality.
     pub places: Vec<PlaceTotals>,
-    /// Requests that were not sent on (shed, or over a limit), ever.
+    /// Total requests dropped (shed, or over a limit).
     pub dropped: u64,
 }
 
-/// Says how much there is. Called on the reporter's task, once per report: it must not block.
+/// Source of load totals. Called once per report on the reporter's task, so it must not block.
 pub trait LoadSource: Send + Sync + 'static {
-    /// All clusters as they stand.
+    /// Current totals for all clusters.
     fn totals(&self) -> Vec<ClusterTotals>;
 }
 
-/// What was reported last.
+/// Totals as of the last report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Reported {
     issued: u64,
     successful: u64,
     errors: u64,
     metrics: Vec<MetricTotals>,
-    /// The last row said something other than nothing.
+    /// The last reported row was non-zero.
     busy: bool,
     endpoints: BTreeMap<SocketAddr, Reported>,
 }
 
-/// Reports without IO: running totals in, messages out.
+/// State machine that turns running totals into LRS messages. Does no I/O.
 #[derive(Debug)]
 pub struct LoadMachine {
     node: NodeIdentity,
     rows: BTreeMap<(String, String, String), Reported>,
     dropped: BTreeMap<String, u64>,
-    /// Clusters that the server asked for; none: all.
+    /// Clusters the server requested. `None` means all.
     wanted: Option<BTreeSet<String>>,
-    /// The server asked for endpoints too.
+    /// The server requested per-endpoint statistics.
     by_endpoint: bool,
 }
 
-/// A count that began anew (its cluster had been gone) is new as a whole.
+/// Counter delta. If the counter was reset (its cluster had been removed), the whole value is new.
 fn since(now: u64, before: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)
 }
 
 impl LoadMachine {
-    /// Nothing is reported yet.
+    /// Creates a state machine that has reported nothing yet.
     #[must_use]
     pub fn new(node: NodeIdentity) -> Self {
         Self { node, rows: BTreeMap::new(), dropped: BTreeMap::new(), wanted: None, by_endpoint: false }
     }
 
-    /// What opens a stream.
+    /// The first request of a stream.
     #[must_use]
     pub fn hello(&self) -> LoadStatsRequest {
         LoadStatsRequest { node: Some(self.node.to_node()), cluster_stats: Vec::new() }
     }
 
-    /// The server's wish; returns how often to report.
+    /// Applies the server's settings and returns the reporting interval.
     pub fn on_response(&mut self, response: LoadStatsResponse) -> Duration {
         self.by_endpoint = response.report_endpoint_granularity;
         self.wanted = (!response.send_all_clusters).then(|| response.clusters.into_iter().collect());
@@ -155,8 +154,8 @@ impl LoadMachine {
         asked.filter(|d| !d.is_zero()).unwrap_or(INTERVAL).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
-    /// A report of what is new over `period`. Idle places are left out, after one row that says that they are idle:
-    /// a server that had read of open requests learns that they ended.
+    /// Builds a report of the deltas over `period`. An idle locality gets one zero row, so the server learns that its
+    /// open requests ended, and is then omitted.
     pub fn report(&mut self, totals: Vec<ClusterTotals>, period: Duration) -> LoadStatsRequest {
         let period = WireDuration {
             seconds: i64::try_from(period.as_secs()).unwrap_or(i64::MAX),
@@ -191,7 +190,7 @@ impl LoadMachine {
     }
 }
 
-/// The row of a place, if there is anything to say.
+/// The row for a locality, if it has anything to report.
 fn new(place: PlaceTotals, before: Reported, left: &mut usize) -> (Option<UpstreamLocalityStats>, Reported) {
     let (load_metric_stats, metrics) = measured(place.metrics, &before.metrics);
     let (upstream_endpoint_stats, endpoints) = by_endpoint(place.endpoints, before.endpoints, left);
@@ -211,8 +210,8 @@ fn new(place: PlaceTotals, before: Reported, left: &mut usize) -> (Option<Upstre
     ((busy || before.busy).then_some(UpstreamLocalityStats { locality: Some(locality), ..row }), now)
 }
 
-/// The rows of endpoints with anything new, and what has been reported of all then. What is open there stands in their place's
-/// row. One over the bound gets no row: what is new of it comes later.
+/// Returns rows for the endpoints that changed, and the totals now reported for all. In-flight requests appear only in
+/// the locality's row. An endpoint over the limit gets no row; its delta is sent later.
 fn by_endpoint(
     now: Vec<EndpointTotals>,
     mut before: BTreeMap<SocketAddr, Reported>,
@@ -220,7 +219,7 @@ fn by_endpoint(
 ) -> (Vec<UpstreamEndpointStats>, BTreeMap<SocketAddr, Reported>) {
     let (mut rows, mut reported) = (Vec::new(), BTreeMap::new());
     for of in now {
-        // Fewer than before: its counts began anew, and nothing of them has been reported.
+        // A lower count means the counters were reset, so none of it has been reported.
         let was = before.remove(&of.address).filter(|was| was.issued <= of.issued).unwrap_or_default();
         if *left == 0 {
             reported.insert(of.address, was);
@@ -250,7 +249,8 @@ fn address(of: SocketAddr) -> Address {
     Address { address: Some(address::Address::SocketAddress(socket)) }
 }
 
-/// What is new of each measure, and what has been reported of it then. A sum that came without its request waits for it.
+/// Returns each metric's delta and the totals now reported. A sum that grew before its request count did is held until
+/// the count follows.
 fn measured(now: Vec<MetricTotals>, before: &[MetricTotals]) -> (Vec<EndpointLoadMetricStats>, Vec<MetricTotals>) {
     let (mut stats, mut reported) = (Vec::new(), Vec::with_capacity(now.len()));
     for of in now {
@@ -270,10 +270,10 @@ fn measured(now: Vec<MetricTotals>, before: &[MetricTotals]) -> (Vec<EndpointLoa
     (stats, reported)
 }
 
-/// The reporter's tokio shell.
+/// Task that sends load reports.
 ///
-/// It follows `server`: the address of the server that the caller is subscribed to, so that one server knows of an
-/// edge both what it was told and what it carries. Without one it waits. It never gives up.
+/// It follows `server`, the address the caller is subscribed to, so the same server knows both an edge's configuration
+/// and its load. It waits while there is no server, and retries forever.
 pub struct LoadReporter {
     config: ClientConfig,
     machine: LoadMachine,
@@ -289,11 +289,11 @@ impl std::fmt::Debug for LoadReporter {
 }
 
 impl LoadReporter {
-    /// A reporter as its own task; the caller joins or aborts it. Of `config` it takes the node, the way to connect,
-    /// time-outs and pauses. It ends by itself when the sender of `server` is dropped.
+    /// Spawns the reporter; the caller joins or aborts it. Uses the node, connector, timeouts and backoff from
+    /// `config`. The task ends when the sender of `server` is dropped.
     ///
     /// # Errors
-    /// [`ClientError`] when a configured address cannot be used.
+    /// [`ClientError`] when a configured address is invalid.
     pub fn spawn(
         config: ClientConfig,
         source: Arc<dyn LoadSource>,
@@ -329,7 +329,7 @@ impl LoadReporter {
                 pauses = backoff.build();
                 continue;
             };
-            tracing::debug!(server = address, reason, "load reports are not taken");
+            tracing::debug!(server = address, reason, "load report stream ended");
             if served {
                 pauses = backoff.build();
             }
@@ -341,7 +341,7 @@ impl LoadReporter {
         }
     }
 
-    /// One stream from its making to its end: whether the server ever said what it wants, and why it ended.
+    /// Runs one stream until it ends. Returns whether the server ever responded, and why the stream ended.
     async fn connection(&mut self, address: &str) -> (bool, String) {
         let limit = self.config.connect_timeout;
         let connecting = match endpoint(address, &self.config) {
@@ -381,7 +381,7 @@ impl LoadReporter {
                     Err(status) => return (true, status_text(&status)),
                 },
                 now = every.tick() => {
-                    // A server that does not read gets the counts with a later report.
+                    // If the server is not reading, the counts go into a later report.
                     let Ok(permit) = requests.try_reserve() else { continue };
                     let period = now.saturating_duration_since(self.reported_at);
                     self.reported_at = now;
@@ -398,7 +398,7 @@ fn ticks(every: Duration) -> tokio::time::Interval {
     ticks
 }
 
-/// Until the caller is subscribed elsewhere, or nowhere.
+/// Waits until the caller switches to another server or disconnects.
 async fn moved(server: &mut watch::Receiver<Option<String>>, from: &str) -> Result<(), watch::error::RecvError> {
     server.wait_for(|now| now.as_deref() != Some(from)).await.map(|_| ())
 }
@@ -436,11 +436,11 @@ mod tests {
         let every = first.cluster_stats[0].load_report_interval.unwrap();
         assert_eq!((every.seconds, every.nanos), (1, 500_000_000));
         assert_eq!(read(&first), Some((4, 2, 1, 3)));
-        assert_eq!(read(&next(4, 1, 3)), Some((0, 0, 1, 0)), "what is open stays in every report");
+        assert_eq!(read(&next(4, 1, 3)), Some((0, 0, 1, 0)), "in-flight requests appear in every report");
         assert_eq!(read(&next(10, 0, 5)), Some((6, 3, 0, 2)));
         assert_eq!(read(&next(10, 0, 5)), Some((0, 0, 0, 0)), "once: idle");
         assert_eq!(read(&next(10, 0, 5)), None);
-        assert_eq!(read(&next(2, 0, 0)), Some((2, 1, 0, 0)), "counts that began anew");
+        assert_eq!(read(&next(2, 0, 0)), Some((2, 1, 0, 0)), "counters were reset");
     }
 
     #[test]
@@ -458,7 +458,7 @@ mod tests {
         assert_eq!(next(4, 80), Some((4, 80.0)));
         assert_eq!(next(4, 480), None, "the sum came first");
         assert_eq!(next(5, 480), Some((1, 400.0)));
-        assert_eq!(next(2, 30), Some((2, 30.0)), "counts that began anew");
+        assert_eq!(next(2, 30), Some((2, 30.0)), "counters were reset");
     }
 
     #[test]
@@ -498,15 +498,15 @@ mod tests {
             let endpoints = rows.flat_map(|l| &l.upstream_endpoint_stats);
             endpoints.map(|e| (e.total_issued_requests, e.total_error_requests)).collect()
         };
-        assert_eq!(read(&machine.report(totals(&[(4, 1), (2, 0)]), INTERVAL)), [], "nobody asked");
+        assert_eq!(read(&machine.report(totals(&[(4, 1), (2, 0)]), INTERVAL)), [], "endpoints were not requested");
         machine.on_response(LoadStatsResponse {
             report_endpoint_granularity: true,
             send_all_clusters: true,
             ..LoadStatsResponse::default()
         });
         assert_eq!(read(&machine.report(totals(&[(4, 1), (2, 0)]), INTERVAL)), [(4, 1), (2, 0)]);
-        assert_eq!(read(&machine.report(totals(&[(4, 1), (3, 1)]), INTERVAL)), [(1, 1)], "what is idle is left out");
-        assert_eq!(read(&machine.report(totals(&[(1, 1)]), INTERVAL)), [(1, 1)], "counts that began anew");
+        assert_eq!(read(&machine.report(totals(&[(4, 1), (3, 1)]), INTERVAL)), [(1, 1)], "idle endpoints are omitted");
+        assert_eq!(read(&machine.report(totals(&[(1, 1)]), INTERVAL)), [(1, 1)], "counters were reset");
     }
 
     #[test]

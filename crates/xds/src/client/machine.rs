@@ -1,4 +1,4 @@
-//! The subscriber as a machine without IO: what is wanted, what is known, what awaits the caller's judgement.
+//! Client state machine, without I/O. Tracks subscriptions, accepted versions and responses awaiting an ACK or NACK.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::TypeUrl;
 /// gRPC's INVALID_ARGUMENT, the code of a NACK.
 const INVALID_ARGUMENT: i32 = 3;
 
-/// How the subscriber names itself.
+/// The client's xDS node identity.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeIdentity {
     /// `node.id`; must not be empty.
@@ -46,23 +46,23 @@ impl NodeIdentity {
     }
 }
 
-/// A resource that came.
+/// A received resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddedResource {
-    /// Its name.
+    /// Resource name.
     pub name: String,
-    /// Its version, as the server says.
+    /// Version assigned by the server.
     pub version: String,
     /// The value of its `Any`: the encoded message of the update's type. Empty when content is discarded.
     pub value: Bytes,
 }
 
-/// Which response an answer is for.
+/// Identifies the response that an ACK or NACK refers to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UpdateToken {
-    /// The type.
+    /// Resource type.
     pub type_url: TypeUrl,
-    /// Counts connections; an answer to an earlier one is dropped.
+    /// Connection number. Replies for an earlier connection are dropped.
     pub connection: u64,
     /// The response's nonce.
     pub nonce: String,
@@ -71,15 +71,15 @@ pub struct UpdateToken {
 /// One response. It must be answered by ACK or NACK; until then the server sends nothing more of this type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Update {
-    /// Type, connection and nonce: what the answer names.
+    /// Token to pass with the ACK or NACK.
     pub token: UpdateToken,
     /// New and changed resources.
     pub added: Vec<AddedResource>,
-    /// Gone, or asked for and not there.
+    /// Resources that were removed, or were requested and do not exist.
     pub removed: Vec<String>,
     /// `system_version_info` as a number, if it is one: the server's generation.
     pub tag: Option<u64>,
-    /// `control_plane.identifier`: which server.
+    /// `control_plane.identifier`: the server's name.
     pub control_plane: String,
 }
 
@@ -111,7 +111,7 @@ impl Subscription {
     }
 }
 
-/// A delta subscriber.
+/// State of a delta xDS client.
 #[derive(Debug)]
 pub struct ClientMachine {
     node: NodeIdentity,
@@ -122,14 +122,14 @@ pub struct ClientMachine {
 }
 
 impl ClientMachine {
-    /// A subscriber to nothing yet.
+    /// Creates a client with no subscriptions.
     #[must_use]
     pub fn new(node: NodeIdentity) -> Self {
         Self { node, subscriptions: BTreeMap::new(), connection: 0, connected: false, node_sent: false }
     }
 
-    /// Tells it what an earlier run had accepted (name → version), so that only the difference is sent. The caller
-    /// must still hold that content.
+    /// Sets the versions an earlier run accepted (name → version), so the server sends only the difference. The caller
+    /// must still have that content.
     pub fn seed(&mut self, type_url: TypeUrl, known: BTreeMap<String, String>) {
         self.subscriptions.entry(type_url).or_default().known = known;
     }
@@ -140,7 +140,7 @@ impl ClientMachine {
         self.subscriptions.get(&type_url).map(|s| &s.known)
     }
 
-    /// Wants `names` too; `*` is everything. Returns what to send now.
+    /// Subscribes to `names` (`*` for all). Returns the request to send, if any.
     pub fn subscribe(&mut self, type_url: TypeUrl, names: &[String]) -> Option<DeltaDiscoveryRequest> {
         let subscription = self.subscriptions.entry(type_url).or_default();
         let mut fresh = Vec::new();
@@ -162,7 +162,7 @@ impl ClientMachine {
         Some(self.request(type_url, |r| r.resource_names_subscribe = fresh))
     }
 
-    /// Wants `names` no more. Returns what to send now.
+    /// Unsubscribes from `names`. Returns the request to send, if any.
     pub fn unsubscribe(&mut self, type_url: TypeUrl, names: &[String]) -> Option<DeltaDiscoveryRequest> {
         let subscription = self.subscriptions.get_mut(&type_url)?;
         let mut left = Vec::new();
@@ -183,7 +183,7 @@ impl ClientMachine {
         Some(self.request(type_url, |r| r.resource_names_unsubscribe = left))
     }
 
-    /// A connection stands: the requests that open it, in make-before-break order.
+    /// Records a new connection and returns its initial requests, in make-before-break order.
     pub fn on_connected(&mut self) -> Vec<DeltaDiscoveryRequest> {
         self.connection += 1;
         (self.connected, self.node_sent) = (true, false);
@@ -194,18 +194,18 @@ impl ClientMachine {
         wanted.into_iter().filter_map(|t| self.first_request(t)).collect()
     }
 
-    /// Counts connections from 1.
+    /// Current connection number, starting at 1.
     #[must_use]
     pub fn connection(&self) -> u64 {
         self.connection
     }
 
-    /// The connection is gone.
+    /// Records that the connection closed.
     pub fn on_disconnected(&mut self) {
         self.connected = false;
     }
 
-    /// A response came. `None`: it is of a type that was never asked for.
+    /// Handles a response. Returns `None` if its type was never requested.
     pub fn on_response(&mut self, response: DeltaDiscoveryResponse, keep_content: bool) -> Option<Update> {
         let type_url = TypeUrl::parse(&response.type_url)?;
         let subscription = self.subscriptions.get_mut(&type_url)?;
@@ -233,8 +233,8 @@ impl ClientMachine {
         })
     }
 
-    /// The caller's judgement: `None` accepts, `Some(words)` refuses. Returns what to send; nothing when the response
-    /// belongs to an earlier connection (its content will be offered again).
+    /// ACKs (`None`) or NACKs (`Some(reason)`) a response. Returns the request to send, or nothing if the response
+    /// belongs to an earlier connection (its content will be sent again).
     pub fn answer(&mut self, token: &UpdateToken, refusal: Option<String>) -> Option<DeltaDiscoveryRequest> {
         let pending = self.take_pending(token)?;
         if refusal.is_none() {
@@ -243,8 +243,8 @@ impl ClientMachine {
         self.answer_request(token, refusal)
     }
 
-    /// The caller refuses what is in `refused`, for a reason in `words` that names each, and has taken everything else.
-    /// Returns what to send, as [`ClientMachine::answer`].
+    /// NACKs the resources in `refused` and accepts the rest. The reason must name each rejected resource. Returns the
+    /// request to send, like [`ClientMachine::answer`].
     pub fn answer_in_part(
         &mut self,
         token: &UpdateToken,
@@ -359,7 +359,7 @@ mod tests {
         let again = machine.on_connected();
         let versions = &again[0].initial_resource_versions;
         assert_eq!((versions["a"].as_str(), versions["b"].as_str()), ("v3", "v1"));
-        assert!(machine.answer(&refused.token, None).is_none(), "an old connection's answer says nothing");
+        assert!(machine.answer(&refused.token, None).is_none(), "replies for an old connection are dropped");
     }
 
     #[test]

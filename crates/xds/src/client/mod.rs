@@ -1,7 +1,8 @@
-//! The subscribing end: the machine ([`ClientMachine`]) and its tokio shell ([`AdsClient`]), and beside them the sender
-//! of load reports ([`LoadReporter`]). Owns resuming after a
-//! reconnect, failover between servers and the run-time change of names. Refuses to interpret resources, and to
-//! acknowledge anything that the caller has not judged (unless told to: `auto_ack`).
+//! The xDS client: a state machine ([`ClientMachine`]), its I/O task ([`AdsClient`]) and the load reporter
+//! ([`LoadReporter`]).
+//!
+//! Handles resuming after a reconnect, failover between servers and subscription changes. It does not interpret
+//! resources, and ACKs only when the caller does, unless [`ClientConfig::light`] is set.
 
 mod load;
 mod machine;

@@ -1,5 +1,5 @@
-//! The subscriber's tokio shell: connections over tonic, failover, backoff. It never gives up: with every server away
-//! the caller simply keeps what it has.
+//! The client's I/O task: tonic connections, failover and backoff. It retries forever; while all servers are down, the
+//! caller keeps its current configuration.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -21,18 +21,18 @@ use tonic::transport::{Channel, Endpoint};
 use super::machine::{ClientMachine, NodeIdentity, Update, UpdateToken};
 use crate::TypeUrl;
 
-/// Requests that may wait for a server that does not read; one more and the connection counts as dead.
+/// Maximum requests queued for a server that is not reading. Beyond this the connection is treated as dead.
 const REQUESTS_MAX: usize = 256;
 
-/// What comes of an attempt to connect: a channel, or why there is none.
+/// Result of a connection attempt: a channel or an error message.
 pub type Connecting = Pin<Box<dyn Future<Output = Result<Channel, String>> + Send>>;
 
-/// How a server is connected to. It is asked for every connection, so that certificates may change between two.
+/// Connector. Called for every connection, so certificates can be rotated between connections.
 #[derive(Clone)]
 pub struct Connect(Arc<dyn Fn(Endpoint) -> Connecting + Send + Sync>);
 
 impl Connect {
-    /// By `how`.
+    /// Wraps the function `how`.
     pub fn new(how: impl Fn(Endpoint) -> Connecting + Send + Sync + 'static) -> Self {
         Self(Arc::new(how))
     }
@@ -43,7 +43,7 @@ impl Connect {
 }
 
 impl Default for Connect {
-    /// In plain text.
+    /// Connects without TLS.
     fn default() -> Self {
         Self::new(|endpoint| Box::pin(async move { endpoint.connect().await.map_err(|error| error_text(&error)) }))
     }
@@ -55,41 +55,41 @@ impl fmt::Debug for Connect {
     }
 }
 
-/// How to subscribe.
+/// Client settings.
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
-    /// Server addresses (`http://host:port` or `https://…`), tried in turn, in an order that follows from the node's id. At least one.
+    /// Server addresses (`http://host:port` or `https://…`), at least one. Tried in an order derived from the node id.
     pub servers: Vec<String>,
-    /// Begin with the first of them. Else the node's id says with which, so that clients of one list spread over all.
+    /// Start with the first server. Otherwise the node id picks the first, which spreads clients across all servers.
     pub from_first: bool,
-    /// Who we are.
+    /// This client's identity.
     pub node: NodeIdentity,
-    /// What is wanted from the start: names, or `*`.
+    /// Initial subscriptions: names, or `*`.
     pub subscriptions: Vec<(TypeUrl, Vec<String>)>,
-    /// What an earlier run had accepted and still holds: type → name → version.
+    /// Resources accepted by an earlier run and still held: type → name → version.
     pub known: BTreeMap<TypeUrl, BTreeMap<String, String>>,
-    /// How servers are connected to: plain text unless it says otherwise.
+    /// Connector. Plaintext by default.
     pub connect: Connect,
-    /// Bound on one attempt to connect and open the stream.
+    /// Timeout for one attempt to connect and open the stream.
     pub connect_timeout: Duration,
-    /// HTTP/2 PING interval, and the bound on its answer: finds a server that hangs.
+    /// HTTP/2 PING interval and timeout, to detect a hung server.
     pub keepalive: Duration,
-    /// First pause after every server failed in turn; doubles, with jitter. After a stream that had served, the pause is
-    /// drawn evenly from zero to three times this.
+    /// Initial backoff after every server has failed; doubles, with jitter. After a stream that delivered responses,
+    /// the delay is uniform between zero and three times this.
     pub backoff_min: Duration,
-    /// Longest pause.
+    /// Maximum backoff.
     pub backoff_max: Duration,
-    /// Largest response taken, in bytes.
+    /// Maximum response size, in bytes.
     pub response_bytes_max: usize,
-    /// Events that may wait for the caller. When full, nothing more is read from the server.
+    /// Capacity of the event queue. While it is full, nothing is read from the server.
     pub events_max: usize,
-    /// Accept every update unseen and drop its content (names and versions remain). For load tools: a process can
-    /// hold thousands of such clients on one runtime.
+    /// ACK every update automatically and discard its content, keeping names and versions. Lets a load generator run
+    /// thousands of clients on one runtime.
     pub light: bool,
 }
 
 impl ClientConfig {
-    /// The usual settings.
+    /// Default settings.
     #[must_use]
     pub fn new(servers: Vec<String>, node: NodeIdentity) -> Self {
         Self {
@@ -99,7 +99,7 @@ impl ClientConfig {
             subscriptions: Vec::new(),
             known: BTreeMap::new(),
             connect: Connect::default(),
-            // As the shipped bootstrap tells Envoy: a hung server is left after 2 to 4 s.
+            // Matches the shipped Envoy bootstrap: a hung server is abandoned after 2 to 4 s.
             connect_timeout: Duration::from_secs(1),
             keepalive: Duration::from_secs(2),
             backoff_min: Duration::from_millis(100),
@@ -111,7 +111,7 @@ impl ClientConfig {
     }
 }
 
-/// Why a client could not be made. Nothing was started; the same configuration fails again.
+/// Error creating or using a client. Retrying with the same configuration fails again.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No server address.
@@ -122,7 +122,7 @@ pub enum ClientError {
     Address {
         /// The address.
         address: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: String,
     },
     /// The client's task has ended.
@@ -130,21 +130,21 @@ pub enum ClientError {
     Ended,
 }
 
-/// What the caller is told.
+/// Event delivered to the caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientEvent {
-    /// A stream stands.
+    /// A stream was established.
     Connected {
         /// The server's address.
         server: String,
-        /// Counts connections from 1.
+        /// Connection number, starting at 1.
         connection: u64,
     },
     /// A stream ended, or an attempt failed. The next attempt is under way.
     Disconnected {
         /// The server's address.
         server: String,
-        /// Why, in the server's or the transport's words.
+        /// Error message from the server or the transport.
         reason: String,
     },
     /// A response, to be answered with [`AdsClient::ack`] or [`AdsClient::nack`] (in light mode it already was).
@@ -167,10 +167,10 @@ pub struct AdsClient {
 }
 
 impl AdsClient {
-    /// A client, the receiving end of its events, and its task, which the caller runs.
+    /// Returns the client handle, its event receiver and its task, which the caller must run.
     ///
     /// # Errors
-    /// [`ClientError`] when an address cannot be used.
+    /// [`ClientError`] when an address is invalid.
     pub fn new(mut config: ClientConfig) -> Result<(Self, mpsc::Receiver<ClientEvent>, ClientTask), ClientError> {
         if config.servers.is_empty() {
             return Err(ClientError::NoServer);
@@ -216,7 +216,7 @@ impl AdsClient {
         self.commands.send(command).await.map_err(|_| ClientError::Ended)
     }
 
-    /// Wants more names (`*`: all) of a type.
+    /// Subscribes to more names (`*` for all) of a type.
     ///
     /// # Errors
     /// [`ClientError::Ended`].
@@ -224,7 +224,7 @@ impl AdsClient {
         self.send(Command::Subscribe(type_url, names)).await
     }
 
-    /// Wants names of a type no more.
+    /// Unsubscribes from names of a type.
     ///
     /// # Errors
     /// [`ClientError::Ended`].
@@ -232,7 +232,7 @@ impl AdsClient {
         self.send(Command::Unsubscribe(type_url, names)).await
     }
 
-    /// The update is in use.
+    /// Accepts the update.
     ///
     /// # Errors
     /// [`ClientError::Ended`].
@@ -240,7 +240,7 @@ impl AdsClient {
         self.send(Command::Answer(token.clone(), None)).await
     }
 
-    /// The update is refused, for a reason that an operator will read.
+    /// Rejects the update. The reason is shown to operators.
     ///
     /// # Errors
     /// [`ClientError::Ended`].
@@ -248,7 +248,7 @@ impl AdsClient {
         self.send(Command::Answer(token.clone(), Some(reason.to_owned()))).await
     }
 
-    /// What is in `refused` is refused, for a reason that names each of them; the rest of the update is in use.
+    /// Rejects the resources in `refused` and accepts the rest. The reason must name each rejected resource.
     ///
     /// # Errors
     /// [`ClientError::Ended`].
@@ -261,8 +261,8 @@ impl AdsClient {
         self.send(Command::AnswerInPart(token.clone(), refused, reason.to_owned())).await
     }
 
-    /// Nothing of this server can be used now: its connection is ended after what has been said so far, and the next
-    /// server is tried. The attempt counts as failed, so that the pause between attempts grows.
+    /// Closes the connection once queued requests are sent, and tries the next server. Use it when nothing from this
+    /// server is usable. Counts as a failed attempt, so the backoff grows.
     ///
     /// # Errors
     /// [`ClientError::Ended`].
@@ -271,15 +271,15 @@ impl AdsClient {
     }
 }
 
-/// Where `node` begins in a list of so many servers: at the same place after every start.
+/// Index of the first server that `node` tries. Stable across restarts.
 fn first_of(node: &str, servers: usize) -> usize {
-    // FNV-1a, whose high bits hardly know the last bytes, by which the names of edges differ: the rest mixes them in.
+    // FNV-1a's high bits barely depend on the last bytes, which is where edge names differ, so mix further.
     let hash = node.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
     let mixed = (hash ^ (hash >> 32)).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
     mixed as usize % servers.max(1)
 }
 
-/// Gives `node` an order of its own (Fisher–Yates), so that the clients of a lost server spread over all others.
+/// Shuffles the servers per node (Fisher–Yates), so the clients of a failed server spread across all the others.
 fn shuffle(node: &str, servers: &mut [String]) {
     for last in (1..servers.len()).rev() {
         servers.swap(last, first_of(&format!("{last} {node}"), last + 1));
@@ -301,7 +301,7 @@ pub(super) fn endpoint(address: &str, config: &ClientConfig) -> Result<Endpoint,
 /// The caller dropped its handle or its receiver.
 struct Ended;
 
-/// The client's work; [`ClientTask::run`] it.
+/// The client's background task. Start it with [`ClientTask::run`].
 #[derive(Debug)]
 pub struct ClientTask {
     config: ClientConfig,
@@ -309,10 +309,10 @@ pub struct ClientTask {
     machine: ClientMachine,
     commands: mpsc::Receiver<Command>,
     events: mpsc::Sender<ClientEvent>,
-    /// Events that the caller has not taken; while there is one, nothing is read from the server.
+    /// Events not yet delivered to the caller. While any are queued, nothing is read from the server.
     queue: VecDeque<ClientEvent>,
     requests: Option<mpsc::Sender<DeltaDiscoveryRequest>>,
-    /// Why the caller left the server of this connection, and until when that server may still read.
+    /// Why the caller is leaving this server, and the deadline for the server to read the remaining requests.
     leaving: Option<(String, Instant)>,
 }
 
@@ -333,8 +333,8 @@ impl ClientTask {
             };
             server = (server + 1) % self.endpoints.len();
             if served {
-                // A stream that had served and then closed is no error (gRPC A57), but all of a dead server's clients
-                // must not come to the next one in the same moment.
+                // A stream that closes after delivering responses is not an error (gRPC A57), but a failed server's
+                // clients must not all reach the next server at once.
                 pauses = backoff.build();
                 failed = 0;
             } else {
@@ -342,7 +342,7 @@ impl ClientTask {
             }
             if served || failed % self.endpoints.len() == 0 {
                 let pause = pauses.next().unwrap_or(self.config.backoff_max);
-                // The first one is `backoff_min` and a jitter of up to as much again.
+                // The first delay is `backoff_min` plus up to the same again in jitter.
                 let jitter = pause.saturating_sub(self.config.backoff_min);
                 let pause = if served { jitter * 3 } else { pause.min(self.config.backoff_max) };
                 if self.meanwhile(sleep(pause)).await.is_err() {
@@ -352,7 +352,7 @@ impl ClientTask {
         }
     }
 
-    /// One connection from its making to its end. Returns whether it ever served a response.
+    /// Runs one connection until it ends. Returns whether it delivered any response.
     async fn connection(&mut self, server: usize) -> Result<bool, Ended> {
         let address = self.config.servers[server].clone();
         let endpoint = self.endpoints[server].clone();
@@ -407,7 +407,7 @@ impl ClientTask {
                     }
                 }
                 message = responses.message(), if self.queue.is_empty() => match message {
-                    // Its requests have ended: the server reads them all, and then ends the responses.
+                    // The request stream is closed. The server reads what remains and then closes the response stream.
                     Ok(Some(_)) if left.is_some() => {}
                     Ok(None) | Err(_) if left.is_some() => return Ok((false, left.map(|l| l.0).unwrap_or_default())),
                     Ok(Some(response)) => {
@@ -433,7 +433,7 @@ impl ClientTask {
 
     fn disconnected(&mut self, server: String, reason: &str) -> Result<(), Ended> {
         tracing::debug!(server, reason, "xDS stream ended");
-        // While the caller does not listen, only the last failure is worth keeping.
+        // While the caller is not reading events, keep only the latest failure.
         if matches!(self.queue.back(), Some(ClientEvent::Disconnected { .. })) {
             self.queue.pop_back();
         }
@@ -441,7 +441,7 @@ impl ClientTask {
         if self.events.is_closed() { Err(Ended) } else { Ok(()) }
     }
 
-    /// Awaits `work` while commands are taken and events handed out.
+    /// Awaits `work` while still handling commands and delivering events.
     async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Ended> {
         tokio::pin!(work);
         let events = self.events.clone();
@@ -492,7 +492,7 @@ async fn until(left: Option<&(String, Instant)>) {
     }
 }
 
-/// With what it came from: a connection that broke off says nothing else of why.
+/// Formats a status with its source chain, which is the only explanation a broken connection gives.
 pub(super) fn status_text(status: &tonic::Status) -> String {
     let text = format!("{:?}: {}", status.code(), status.message());
     std::error::Error::source(status).map_or_else(|| text.clone(), |cause| format!("{text}: {}", error_text(cause)))

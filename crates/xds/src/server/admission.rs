@@ -1,5 +1,5 @@
-//! Who may subscribe, and who is told what happened. Owns the words for a node and an event; refuses to decide: the
-//! decision is the embedder's [`Admission`].
+//! Types for admitting subscribers and observing their streams. The embedding program decides admission by implementing
+//! [`Admission`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use super::snapshot::Variant;
 use crate::TypeUrl;
 
-/// What the transport knows of the peer. Put one into the request's extensions to hand in a certificate's identity;
-/// without it the address alone is taken from tonic.
+/// Transport-level information about the peer. Insert one into the request's extensions to supply a certificate
+/// identity; otherwise only the address is taken from tonic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerInfo {
     /// The peer's address.
@@ -22,7 +22,7 @@ pub struct PeerInfo {
     pub identity: Option<String>,
 }
 
-/// What a subscriber says of itself in its first request, and what is known of its connection.
+/// Node metadata from a subscriber's first request, plus its connection details.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeInfo {
     /// `node.id`
@@ -67,16 +67,16 @@ impl NodeInfo {
     }
 }
 
-/// A refused subscriber. Nothing of the configuration was sent.
+/// Reason a subscriber was rejected. No configuration was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// It is not known who this is (`UNAUTHENTICATED`).
+    /// The peer's identity is unknown (`UNAUTHENTICATED`).
     #[error("{0}")]
     Unauthenticated(String),
-    /// It is known, and may not (`PERMISSION_DENIED`).
+    /// The peer is authenticated but not authorized (`PERMISSION_DENIED`).
     #[error("{0}")]
     Permission(String),
-    /// Not now; it may come again (`UNAVAILABLE`).
+    /// Temporary rejection; the peer may retry (`UNAVAILABLE`).
     #[error("{0}")]
     NotNow(String),
 }
@@ -103,11 +103,11 @@ impl Admission for AdmitAll {
 /// A response was accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AckEvent {
-    /// Who.
+    /// The subscriber.
     pub node: Arc<NodeInfo>,
-    /// Which of its streams, unique in this process.
+    /// Stream number, unique in this process.
     pub stream: u64,
-    /// Of which type.
+    /// Resource type.
     pub type_url: TypeUrl,
     /// The generation that the response was made from.
     pub tag: u64,
@@ -118,15 +118,15 @@ pub struct AckEvent {
 /// A response was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NackEvent {
-    /// Who, what, when.
+    /// Subscriber, type and time.
     pub answer: AckEvent,
-    /// The client's words, at most 1,024 bytes.
+    /// The client's error message, at most 1,024 bytes.
     pub message: String,
-    /// (name, version) of what was refused, at most 16.
+    /// (name, version) of the rejected resources, at most 16.
     pub resources: Vec<(Arc<str>, Arc<str>)>,
 }
 
-/// Is told what happens on streams. Called on the stream's own task: it must not block.
+/// Receives stream events. Called on the stream's task, so it must not block.
 pub trait Observer: Send + Sync + 'static {
     /// A response was accepted.
     fn acked(&self, _event: AckEvent) {}
@@ -138,13 +138,13 @@ pub trait Observer: Send + Sync + 'static {
     fn gone(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
 }
 
-/// Tells nobody.
+/// Observer that ignores all events.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoObserver;
 
 impl Observer for NoObserver {}
 
-/// What a [`ChannelObserver`] sends.
+/// Event sent by a [`ChannelObserver`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A response was accepted.
@@ -173,7 +173,7 @@ impl ChannelObserver {
         (Arc::new(Self { sender, dropped: AtomicU64::new(0) }), receiver)
     }
 
-    /// Events that found the channel full.
+    /// Number of events dropped because the channel was full.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)

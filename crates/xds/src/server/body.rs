@@ -1,6 +1,6 @@
-//! The shell: a tower service for tonic's router, and the response body that drives one session. It owns no rules. The
-//! body is polled only when the connection can take more, so a client that does not read costs what it cost when it
-//! stopped: the machine's state and at most one message's frames.
+//! I/O layer of the ADS server: a tower service for tonic's router, and the response body that runs one session. The
+//! body is polled only when the connection can accept more, so a client that stops reading holds only its stream state
+//! and at most one message's frames.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -27,11 +27,11 @@ use super::inbound::Inbound;
 use super::machine::StreamRefusal;
 use super::session::Session;
 
-/// Requests taken in one go before responses are made: a client that comes back asks for its types in one burst, and
-/// the order between types is right only if all are known.
+/// Requests handled before responses are built. A reconnecting client requests all its types in one burst, and ordering
+/// between types is correct only once all are known.
 const REQUESTS_PER_POLL: usize = 64;
 
-/// Streams that are to go where something newer is served do so over this time.
+/// Period over which streams are closed when another server has a newer generation.
 const LEAVING: Duration = Duration::from_millis(500);
 
 /// `envoy.service.discovery.v3.AggregatedDiscoveryService`.
@@ -118,10 +118,10 @@ struct DeltaBody {
     session: Session,
     inbound: Inbound,
     signal: WatchStream<Signal>,
-    /// What is left of the message being written.
+    /// Remaining frames of the message being written.
     frames: VecDeque<Bytes>,
     timer: Option<Pin<Box<Sleep>>>,
-    /// When the server ends it, and why.
+    /// When the server will close the stream, and why.
     closes_at: Option<(Instant, &'static str)>,
     end: Option<Status>,
     done: bool,
@@ -129,24 +129,24 @@ struct DeltaBody {
 }
 
 impl DeltaBody {
-    /// Over which time the server ends this stream among others, and why; none: it stays.
+    /// Returns the period over which this and other streams are to be closed, and the reason. `None` if it stays open.
     fn ends_over(&self, signal: &Signal) -> Option<(Duration, &'static str)> {
         let stream = self.session.stream;
         if let Some(spread) = signal.draining {
             return Some((spread, "shutting down; reconnect"));
         }
         if signal.leaves >= stream {
-            return Some((LEAVING, "another server has news; reconnect"));
+            return Some((LEAVING, "another server has a newer configuration; reconnect"));
         }
         let spared = signal.spared.contains(&stream) && !self.session.is_alone();
         spared.then_some((signal.spared_over, "other servers have fewer subscribers; reconnect"))
     }
 
-    /// Takes all input that is ready. Returns whether some was left for the next poll.
+    /// Handles all ready input. Returns whether some was left for the next poll.
     fn take_input(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
         while let Poll::Ready(Some(signal)) = Pin::new(&mut self.signal).poll_next(cx) {
             self.session.on_signal().map_err(status_of)?;
-            // What was said before goes on counting, unless there is more hurry now.
+            // Keep an earlier deadline unless the new one is sooner.
             self.closes_at = self.ends_over(&signal).map(|(spread, why)| {
                 let at = (Instant::now() + share_of(spread, self.session.stream), why);
                 self.closes_at.map_or(at, |before| before.min(at))
@@ -172,7 +172,7 @@ impl DeltaBody {
             return Err(Status::deadline_exceeded("no request came on the stream"));
         }
         if self.session.is_unvouched() {
-            return Err(Status::unavailable("what is served here may be older than what you hold: ask another server"));
+            return Err(Status::unavailable("this server's configuration may be older than yours; try another server"));
         }
         let machine = self.session.deadline_in_ms().map(|ms| now + Duration::from_millis(ms));
         let Some(at) = self.closes_at.map(|(at, _)| at).into_iter().chain(machine).min() else {
@@ -242,7 +242,8 @@ fn status_of(refusal: StreamRefusal) -> Status {
     }
 }
 
-/// A stream's moment within `spread`: multiples of the golden ratio fall evenly, whichever streams are still open.
+/// Offset of a stream within `spread`. Multiples of the golden ratio are evenly distributed whichever streams remain
+/// open.
 fn share_of(spread: Duration, stream: u64) -> Duration {
     let part = stream.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
     Duration::from_nanos(((spread.as_nanos() * u128::from(part)) >> 32) as u64)

@@ -1,5 +1,5 @@
-//! What all streams share: the current publication, the status book, the limits. Owns publishing; refuses to serve
-//! anything before the first publication.
+//! State shared by all streams: the published snapshot, node status and limits. Nothing is served before the first
+//! snapshot is published.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,7 +16,7 @@ use super::snapshot::{Published, Snapshot};
 use super::status::{NodeStatus, StatusBook};
 use crate::TypeUrl;
 
-/// What a client may cost. Every limit ends the stream that breaks it, and no other.
+/// Per-client resource limits. Exceeding one closes only the offending stream.
 #[derive(Debug, Clone)]
 pub struct Limits {
     /// A request message, in bytes.
@@ -26,22 +26,22 @@ pub struct Limits {
     pub response_bytes_max: usize,
     /// Names and initial versions in one request.
     pub names_max: usize,
-    /// Names per stream and type that are subscribed but do not exist.
+    /// Maximum subscribed names that do not exist, per stream and type.
     pub unknown_names_max: usize,
-    /// Requests that may come at once on one stream.
+    /// Request burst allowed on one stream.
     pub requests_burst: u32,
-    /// Requests per second, over time, on one stream.
+    /// Sustained requests per second on one stream.
     pub requests_per_second: u32,
-    /// How long a new stream that has not asked for listeners and routes is spared removals of clusters, in
-    /// milliseconds: it may still be about to ask.
+    /// How long cluster removals are withheld from a new stream that has not yet requested listeners and routes, in
+    /// milliseconds. It may be about to request them.
     pub removal_grace_ms: u64,
-    /// Streams at one time, those that have not said who they are included.
+    /// Maximum concurrent streams, including those that have not identified themselves.
     pub streams_max: usize,
-    /// How long a new stream may wait with its first request, in milliseconds.
+    /// Timeout for a new stream's first request, in milliseconds.
     pub first_request_ms: u64,
     /// How long a stream waits for [`Engine::vouch`], in milliseconds.
     pub doubt_ms: u64,
-    /// Nodes that have gone and are still listed.
+    /// Maximum disconnected nodes kept in the status list.
     pub gone_nodes_max: usize,
 }
 
@@ -85,7 +85,7 @@ impl Clock for TokioClock {
     }
 }
 
-/// How to make an [`Engine`].
+/// Settings for an [`Engine`].
 pub struct EngineConfig {
     /// `control_plane.identifier` in every response: this server's name.
     pub identifier: String,
@@ -93,9 +93,9 @@ pub struct EngineConfig {
     pub limits: Limits,
     /// The clock for ages and rates.
     pub clock: Arc<dyn Clock>,
-    /// Who is served what.
+    /// Decides which subscribers are served, and which variant.
     pub admission: Arc<dyn Admission>,
-    /// Who is told.
+    /// Receives stream events.
     pub observer: Arc<dyn Observer>,
 }
 
@@ -105,24 +105,24 @@ impl fmt::Debug for EngineConfig {
     }
 }
 
-/// Why a snapshot was not published. What was published before stands; the same call fails again.
+/// Reason a snapshot was not published. The previous snapshot stays active, and retrying the same call fails again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
     /// The generation is below the published one.
     #[error("generation {offered} is below the published {published}")]
     Backwards {
-        /// What was offered.
+        /// The rejected generation.
         offered: u64,
-        /// What stands.
+        /// The current generation.
         published: u64,
     },
-    /// No variant at all: serving it would take everything from everybody.
+    /// The snapshot has no variants. Serving it would remove every resource from every client.
     #[error("the snapshot has no variant")]
     Empty,
     /// A resource does not fit into a response.
     #[error("resource {name} is {bytes} bytes; a response takes {max}")]
     TooLarge {
-        /// Its name.
+        /// Resource name.
         name: String,
         /// Its encoded size.
         bytes: usize,
@@ -131,41 +131,42 @@ pub enum PublishError {
     },
 }
 
-/// How far a generation has come.
+/// ACK progress of a generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
-    /// Connected subscribers that have accepted all of it that they want.
+    /// Connected subscribers that have accepted everything they subscribe to.
     pub acked: usize,
     /// Ids of the connected subscribers that have not.
     pub outstanding: Vec<String>,
 }
 
 impl Progress {
-    /// Nobody is outstanding (which is also so when nobody is connected).
+    /// True when no subscriber is outstanding, including when none is connected.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.outstanding.is_empty()
     }
 }
 
-/// Clients that had nothing, and took what is not the newest, are sent on at such intervals.
+/// Interval at which clients that started empty and accepted a stale snapshot are disconnected, so they try another
+/// server.
 const LEFT_MS: u64 = 5_000;
 
-/// What another server is known to serve.
+/// The generation another server is known to serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Elsewhere {
-    /// Its generation; 0: nobody else is known to serve anything.
+    /// Its generation, or 0 if no other server is known to serve anything.
     pub tag: u64,
-    /// It has been newer than what is published here for longer than that should take to come here.
+    /// It has been ahead of this server for longer than propagation should take.
     pub lasts: bool,
 }
 
-/// A bound on what clients can have been told elsewhere.
+/// Upper bound on the generation that clients may have received from other servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Vouched {
-    /// It holds for the streams up to this number.
+    /// The bound applies to streams up to this number.
     pub streams: u64,
-    /// When these had opened, no server had published a generation above this.
+    /// No server had published a higher generation when those streams opened.
     pub tag: u64,
 }
 
@@ -174,13 +175,13 @@ pub(crate) struct Signal {
     pub(crate) seq: u64,
     pub(crate) draining: Option<Duration>,
     elsewhere: Elsewhere,
-    /// None: this is the only server.
+    /// `None` if this is the only server.
     vouched: Option<Vouched>,
-    /// Streams up to this number are to go where something newer is served; 0: none.
+    /// Streams up to this number must reconnect to a server with a newer generation. 0 means none.
     pub(crate) leaves: u64,
-    /// When that was said.
+    /// When that was decided.
     leaves_ms: u64,
-    /// Streams that are to make room, and over which time.
+    /// Streams to close for rebalancing, and the period to spread that over.
     pub(crate) spared: Arc<BTreeSet<u64>>,
     pub(crate) spared_over: Duration,
 }
@@ -190,7 +191,7 @@ pub(crate) struct Shared {
     pub(crate) current: ArcSwapOption<Published>,
     pub(crate) signal: watch::Sender<Signal>,
     pub(crate) book: StatusBook,
-    /// A stream waits to be vouched for.
+    /// Notified when a stream is waiting for freshness confirmation.
     pub(crate) doubt: Notify,
     publishing: Mutex<()>,
     streams: AtomicU64,
@@ -211,12 +212,12 @@ impl Shared {
         self.signal.borrow().draining.is_some()
     }
 
-    /// None: this is the only server.
+    /// `None` if this is the only server.
     pub(crate) fn vouched(&self) -> Option<Vouched> {
         self.signal.borrow().vouched
     }
 
-    /// What is served elsewhere, if it is newer than what is published here.
+    /// Another server's generation, if it is newer than the one published here.
     pub(crate) fn newer(&self) -> Option<Elsewhere> {
         let elsewhere = self.signal.borrow().elsewhere;
         let own = self.current.load().as_ref().map_or(0, |p| p.tag);
@@ -224,7 +225,7 @@ impl Shared {
     }
 }
 
-/// The server. Cheap to clone; all clones are one.
+/// The ADS server. Clones are cheap and share state.
 #[derive(Clone)]
 pub struct Engine {
     shared: Arc<Shared>,
@@ -237,7 +238,7 @@ impl fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// An engine that has nothing to serve yet, and refuses streams until it has.
+    /// Creates an engine. It rejects streams until the first snapshot is published.
     #[must_use]
     pub fn new(config: EngineConfig) -> Self {
         let shared = Shared {
@@ -253,12 +254,12 @@ impl Engine {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Swaps in a whole snapshot under the caller's generation `tag`, and wakes the streams.
+    /// Replaces the whole snapshot, under the caller's generation `tag`, and wakes the streams.
     ///
-    /// Publishing the same tag again (for instance after a change outside the plan) is taken as a newer version of it.
+    /// Publishing the same tag again (for instance after a change outside the plan) counts as a newer version of it.
     ///
     /// # Errors
-    /// [`PublishError`]; what was published before stands.
+    /// [`PublishError`]; the previous snapshot stays active.
     pub fn publish(&self, mut snapshot: Snapshot, tag: u64) -> Result<(), PublishError> {
         if snapshot.variants.is_empty() {
             return Err(PublishError::Empty);
@@ -289,7 +290,7 @@ impl Engine {
         AdsService::new(Arc::clone(&self.shared))
     }
 
-    /// What is published.
+    /// The current publication.
     #[must_use]
     pub fn published(&self) -> Option<Arc<Published>> {
         self.shared.current.load_full()
@@ -301,13 +302,13 @@ impl Engine {
         self.published().map(|p| p.tag)
     }
 
-    /// One entry per stream, and the last that is known of nodes that went.
+    /// One entry per stream, plus the last known status of disconnected nodes.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeStatus> {
         self.shared.book.nodes(self.shared.now_ms())
     }
 
-    /// Rises whenever [`Self::nodes`] has more to tell than that everything has grown older.
+    /// Counter that increases whenever [`Self::nodes`] changes in anything but ages.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.shared.book.changes()
@@ -319,8 +320,8 @@ impl Engine {
         self.shared.book.live_count()
     }
 
-    /// How many connected subscribers have accepted, for each of their types, the content that was current at `tag`
-    /// or a newer one; also those for which nothing changed.
+    /// Counts the connected subscribers that have accepted, for each of their types, the content current at `tag` or
+    /// later. Includes those for which nothing changed.
     #[must_use]
     pub fn acked_by_all(&self, tag: u64) -> Progress {
         let current = self.published();
@@ -331,8 +332,8 @@ impl Engine {
         Progress { acked, outstanding }
     }
 
-    /// Of the connected subscribers that are served the resource `name`, how many have accepted all of its type as it was in
-    /// publication `seq` ([`Published::seq`]) or later.
+    /// Among the connected subscribers that are served the resource `name`, counts those that have accepted all
+    /// resources of its type as of publication `seq` ([`Published::seq`]) or later.
     #[must_use]
     pub fn holders(&self, type_url: TypeUrl, name: &str, seq: u64) -> Progress {
         let current = self.published();
@@ -343,9 +344,9 @@ impl Engine {
         Progress { acked, outstanding }
     }
 
-    /// Says what another server serves. While that is newer than what is published here, a client that has something already is told
-    /// nothing, for that might be older than what it has. If it lasts, open streams end, and only clients that have nothing
-    /// yet are served, for a while. To be said again and again as long as it is so.
+    /// Reports another server's generation. While that is newer than this server's, clients that already have resources
+    /// get no responses, since these could roll them back. If the lag persists, open streams are closed and only empty
+    /// clients are served, briefly. Call repeatedly while the condition holds.
     pub fn elsewhere(&self, served: Elsewhere) {
         let newer = served.lasts && served.tag > self.tag().unwrap_or(0);
         let (opened, now_ms) = (self.shared.streams.load(Ordering::Relaxed), self.shared.now_ms());
@@ -363,14 +364,15 @@ impl Engine {
         });
     }
 
-    /// From the first call on, a client that comes with any resource is told nothing until it is vouched for: hashes do not say
-    /// which is newer, and Envoy takes whatever it is sent. After [`Limits::doubt_ms`] one that holds other content is sent on, and
-    /// one that names [`crate::REFUSES_OLDER`] is served.
+    /// Confirms freshness. After the first call, a client that connects with resources gets no response until a
+    /// confirmation covers its stream: content hashes are unordered, and Envoy accepts whatever it is sent. After
+    /// [`Limits::doubt_ms`], a client with different content is disconnected, and one that advertises
+    /// [`crate::REFUSES_OLDER`] is served.
     pub fn vouch(&self, vouched: Vouched) {
         self.shared.signal.send_modify(|s| s.vouched = Some(vouched));
     }
 
-    /// Returns when a client waits for [`Self::vouch`]. For one caller.
+    /// Resolves when a client is waiting for [`Self::vouch`]. Supports a single caller.
     pub async fn doubted(&self) {
         self.shared.doubt.notified().await;
     }
@@ -381,8 +383,9 @@ impl Engine {
         self.shared.streams.load(Ordering::Relaxed)
     }
 
-    /// Ends the open streams of these numbers, spread evenly over `spread`: other servers have fewer. Each call replaces the one before:
-    /// who is not named any more stays. A client that is served something alone stays too, as long as it is: somebody watches it here.
+    /// Closes the given streams, spread evenly over `spread`, to rebalance onto servers with fewer. Each call replaces
+    /// the previous one, so streams no longer listed stay open. A client that is receiving a canary also stays, because
+    /// this server is watching it.
     pub fn spare(&self, streams: BTreeSet<u64>, spread: Duration) {
         self.shared.signal.send_if_modified(|s| {
             let news = *s.spared != streams;
@@ -393,8 +396,8 @@ impl Engine {
         });
     }
 
-    /// Refuses new streams and ends the open ones, spread evenly over `spread`, so that the clients do not all come to
-    /// another server at one moment. Responses under way are finished first.
+    /// Rejects new streams and closes open ones, spread evenly over `spread` so the clients do not all reach another
+    /// server at once. Responses in progress are completed first.
     pub fn shutdown(&self, spread: Duration) {
         self.shared.signal.send_modify(|s| s.draining = Some(spread));
     }

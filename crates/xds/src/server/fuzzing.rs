@@ -1,6 +1,6 @@
-//! Doors for fuzzers, and for the tests that run over the fuzzers' corpus. Behind the feature `fuzzing`: no program has it.
+//! Entry points for fuzzers and corpus replay tests. Behind the `fuzzing` feature, which no binary enables.
 //!
-//! Each takes any bytes, says whether they were taken, and fails by a panic alone.
+//! Each accepts arbitrary bytes, returns whether they were valid, and signals a bug only by panicking.
 
 use super::admission::{NodeInfo, PeerInfo};
 use super::engine::Limits;
@@ -23,10 +23,10 @@ use std::task::{Context, Poll, Waker};
 use tonic::Status;
 use tonic::body::Body;
 
-/// The longest request that the door takes: small, so that the bound is met.
+/// Maximum request size. Kept small so that fuzzers reach the limit.
 const REQUEST_MAX: usize = 2_048;
 
-/// A body that is there already.
+/// An in-memory body.
 struct Chunks(VecDeque<Bytes>);
 
 impl http_body::Body for Chunks {
@@ -37,7 +37,7 @@ impl http_body::Body for Chunks {
     }
 }
 
-/// What is read of `data` when it comes in frames of `size` bytes: the requests, and why there are no more of them.
+/// Decodes `data` delivered in frames of `size` bytes. Returns the requests and the error that ended them, if any.
 fn requests(data: &[u8], size: usize) -> (Vec<DeltaDiscoveryRequest>, Option<Status>) {
     let chunks = data.chunks(size.max(1)).map(Bytes::copy_from_slice).collect();
     let mut inbound = Inbound::new(Body::new(Chunks(chunks)), REQUEST_MAX);
@@ -47,7 +47,7 @@ fn requests(data: &[u8], size: usize) -> (Vec<DeltaDiscoveryRequest>, Option<Sta
             Poll::Ready(Some(Ok(request))) => read.push(request),
             Poll::Ready(Some(Err(status))) => return (read, Some(status)),
             Poll::Ready(None) => return (read, None),
-            Poll::Pending => panic!("everything is there"),
+            Poll::Pending => panic!("an in-memory body is always ready"),
         }
     }
 }
@@ -62,8 +62,8 @@ fn published() -> Option<Arc<Published>> {
     Some(Arc::new(Published { snapshot: builder.build(), tag: 7, seq: 1 }))
 }
 
-/// `data` as a subscriber's half of a stream. However it is cut into frames, the same requests come out of it; the machine
-/// answers them, and holds to one response of each type until the client has answered.
+/// Treats `data` as the client side of a stream. Checks that the decoded requests do not depend on frame boundaries,
+/// and that at most one response per type is unacknowledged.
 pub fn inbound(data: &[u8]) -> bool {
     let (read, refused) = requests(data, data.len());
     for size in [1, 7] {
@@ -93,14 +93,14 @@ pub fn inbound(data: &[u8]) -> bool {
     taken && !read.is_empty()
 }
 
-/// `data` as a load report. What is taken keeps its bounds, and every sum is a number.
+/// Treats `data` as a load report. Checks that an accepted report is within limits and that every sum is finite.
 pub fn lrs(data: &[u8]) -> bool {
     let Ok(report) = LoadStatsRequest::decode(data) else { return false };
     let limits = LoadLimits { clusters_max: 16, localities_max: 32, ..LoadLimits::default() };
     let Ok(clusters) = lrs::read(report.cluster_stats, &limits) else { return false };
     for cluster in &clusters {
         let places: Vec<_> = cluster.localities.iter().map(|l| (&l.region, &l.zone)).collect();
-        assert!(places.is_sorted_by(|a, b| a < b), "each place once");
+        assert!(places.is_sorted_by(|a, b| a < b), "localities are unique");
         for locality in &cluster.localities {
             assert!(locality.metrics.len() <= METRICS_MAX);
             assert!(locality.endpoints.iter().all(|e| e.metrics.len() <= METRICS_MAX));

@@ -1,5 +1,5 @@
-//! Requests out of an HTTP/2 body. Owns gRPC framing towards us and keeps no buffer between messages (a first request
-//! of a real Envoy is tens of kilobytes; a buffer of that size per connection would stay for ever).
+//! Decodes gRPC-framed requests from an HTTP/2 body. No buffer is kept between messages: Envoy's first request is tens
+//! of kilobytes, and a buffer of that size would last for the whole connection.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -17,9 +17,9 @@ const PREFIX: usize = 5;
 #[derive(Debug)]
 pub(crate) struct Inbound {
     body: Body,
-    /// What has come of the next message.
+    /// Bytes received so far of the next message.
     partial: BytesMut,
-    /// What is left of the frame that came last.
+    /// Unread remainder of the latest frame.
     rest: Bytes,
     max: usize,
 }
@@ -60,12 +60,12 @@ impl Inbound {
             return Ok(None);
         }
         if self.partial[0] != 0 {
-            return Err(Status::invalid_argument("compressed messages are not taken"));
+            return Err(Status::invalid_argument("compressed messages are not supported"));
         }
         let len = u32::from_be_bytes([self.partial[1], self.partial[2], self.partial[3], self.partial[4]]) as usize;
         if len > self.max {
             let max = self.max;
-            return Err(Status::invalid_argument(format!("a request of {len} bytes; at most {max} are taken")));
+            return Err(Status::invalid_argument(format!("request of {len} bytes exceeds the limit of {max}")));
         }
         self.fill(PREFIX + len);
         if self.partial.len() < PREFIX + len {
@@ -76,7 +76,7 @@ impl Inbound {
         Ok(Some(message))
     }
 
-    /// Moves bytes over until `partial` holds `len` of them, as far as they have come.
+    /// Moves available bytes into `partial` until it holds `len`.
     fn fill(&mut self, len: usize) {
         let want = len.saturating_sub(self.partial.len()).min(self.rest.len());
         self.partial.extend_from_slice(&self.rest.split_to(want));

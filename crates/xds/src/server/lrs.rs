@@ -1,8 +1,7 @@
-//! Load reports: `envoy.service.load_stats.v3.LoadReportingService`, the receiving end.
+//! Server for `envoy.service.load_stats.v3.LoadReportingService` (LRS).
 //!
-//! Owns the protocol and its bounds: every cluster is asked for, priorities of one locality are summed. Refuses to know
-//! what a cluster or a locality means. Note what Envoy does not say: a locality without any count in the period, and a
-//! locality that is no longer in the cluster's assignment, are both left out of a report.
+//! Requests all clusters, enforces limits and sums each locality's priorities. Envoy omits a locality from a report if
+//! it had no counts in the period, or is no longer in the cluster's assignment.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,9 +30,9 @@ use super::admission::{Admission, Denied, NodeInfo};
 use super::body::peer_of;
 use super::resource::NAME_BYTES_MAX;
 
-/// How long a new stream may wait with its first request.
+/// Timeout for a new stream's first request.
 const FIRST_REQUEST: Duration = Duration::from_secs(10);
-/// Measures of one locality that are taken of a report.
+/// Maximum metrics kept per locality in a report.
 pub const METRICS_MAX: usize = 32;
 
 /// Counts of one locality of one cluster over a report's interval.
@@ -45,46 +44,46 @@ pub struct LocalityLoad {
     pub zone: String,
     /// Requests issued in the interval.
     pub issued: u64,
-    /// Requests that ended well in the interval.
+    /// Requests that succeeded in the interval.
     pub successful: u64,
-    /// Requests that ended with an error of the endpoint in the interval.
+    /// Requests that failed with an endpoint error in the interval.
     pub errors: u64,
     /// Requests and streams unfinished at the end of the interval.
     pub in_progress: u64,
-    /// What was measured of requests that ended in the interval, by name; [`METRICS_MAX`] at the most, those that came first.
+    /// Metrics of the requests that finished in the interval, by name. Only the first [`METRICS_MAX`] are kept.
     pub metrics: Vec<MetricLoad>,
-    /// The same by endpoint, where the edge tells them apart; in its order, and once per priority that it is in.
+    /// Per-endpoint counts, if the edge reports them. In the edge's order, once for each priority an endpoint is in.
     pub endpoints: Vec<EndpointLoad>,
 }
 
 /// Counts of one endpoint over a report's interval.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EndpointLoad {
-    /// Where it listens.
+    /// Endpoint address.
     pub address: SocketAddr,
     /// Requests issued in the interval.
     pub issued: u64,
-    /// Requests that ended with an error of the endpoint in the interval.
+    /// Requests that failed with an endpoint error in the interval.
     pub errors: u64,
-    /// As of the locality.
+    /// See [`LocalityLoad::metrics`].
     pub metrics: Vec<MetricLoad>,
 }
 
-/// One named measure of the requests of a locality or an endpoint.
+/// A named request metric for a locality or endpoint.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct MetricLoad {
     /// `load_metric_stats.metric_name`
     pub name: String,
-    /// Requests that it was measured of.
+    /// Number of requests measured.
     pub finished: u64,
-    /// The sum over them: never below zero, never infinite.
+    /// Sum of the values. Always finite and non-negative.
     pub total: f64,
 }
 
 /// One cluster of a report.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ClusterLoad {
-    /// Its name.
+    /// Cluster name.
     pub cluster: String,
     /// In order of region and zone; each once, priorities summed.
     pub localities: Vec<LocalityLoad>,
@@ -94,7 +93,7 @@ pub struct ClusterLoad {
     pub interval: Duration,
 }
 
-/// Is told what edges report. Called on the stream's own task: it must not block.
+/// Receives edges' load reports. Called on the stream's task, so it must not block.
 pub trait LoadObserver: Send + Sync + 'static {
     /// A stream was admitted; nothing is reported yet.
     fn opened(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
@@ -104,7 +103,7 @@ pub trait LoadObserver: Send + Sync + 'static {
     fn gone(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
 }
 
-/// What a reporter may cost. Every limit ends the stream that breaks it, and no other.
+/// Per-reporter resource limits. Exceeding one closes only the offending stream.
 #[derive(Debug, Clone)]
 pub struct LoadLimits {
     /// A report message, in bytes.
@@ -113,7 +112,7 @@ pub struct LoadLimits {
     pub clusters_max: usize,
     /// Localities (times priorities) in one cluster of a report.
     pub localities_max: usize,
-    /// Endpoints that are taken of one report; those beyond it are left out, and are counted in their localities.
+    /// Endpoints kept per report. The rest count only towards their localities.
     pub endpoints_max: usize,
     /// Reports within one second.
     pub reports_per_second: u32,
@@ -134,15 +133,15 @@ impl Default for LoadLimits {
     }
 }
 
-/// How to make the service.
+/// Settings for the LRS service.
 pub struct LoadConfig {
     /// How often edges are asked to report.
     pub interval: Duration,
     /// Limits.
     pub limits: LoadLimits,
-    /// Who may report: the same decision as for subscribers.
+    /// Decides who may report, in the same way as for subscribers.
     pub admission: Arc<dyn Admission>,
-    /// Who is told.
+    /// Receives the reports.
     pub observer: Arc<dyn LoadObserver>,
 }
 
@@ -188,7 +187,7 @@ impl fmt::Debug for LoadReports {
     }
 }
 
-/// One place among the streams; given back when dropped.
+/// One slot of the stream limit, released on drop.
 struct Slot(Arc<Shared>);
 
 impl Slot {
@@ -212,7 +211,7 @@ struct Reporter {
     slot: Slot,
     node: Arc<NodeInfo>,
     stream: u64,
-    /// Start of the second that is counted, and reports in it.
+    /// Start of the current one-second window, and the reports received in it.
     second: (Instant, u32),
 }
 
@@ -247,7 +246,7 @@ impl Reporter {
 pub(super) fn read(stats: Vec<ClusterStats>, limits: &LoadLimits) -> Result<Vec<ClusterLoad>, Status> {
     let (count, max) = (stats.len(), limits.clusters_max);
     if count > max {
-        return Err(Status::invalid_argument(format!("{count} clusters in a report; at most {max} are taken")));
+        return Err(Status::invalid_argument(format!("{count} clusters in a report; the limit is {max}")));
     }
     let mut endpoints_left = limits.endpoints_max;
     stats.into_iter().map(|of| cluster(of, limits, &mut endpoints_left)).collect()
@@ -257,7 +256,7 @@ fn cluster(of: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize) ->
     let (count, max) = (of.upstream_locality_stats.len(), limits.localities_max);
     if count > max || of.cluster_name.len() > NAME_BYTES_MAX {
         let text =
-            format!("a cluster with {count} localities or a name of {} bytes is not taken", of.cluster_name.len());
+            format!("cluster exceeds the limits: {count} localities, name of {} bytes", of.cluster_name.len());
         return Err(Status::invalid_argument(text));
     }
     let mut by_place: BTreeMap<(String, String), LocalityLoad> = BTreeMap::new();
@@ -282,7 +281,7 @@ fn cluster(of: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize) ->
     Ok(ClusterLoad { cluster: of.cluster_name, localities, dropped: of.total_dropped_requests, interval })
 }
 
-/// None where nothing was sent there, or the address is no IP address with a port.
+/// Returns `None` if the endpoint had no traffic, or its address is not an IP address and port.
 fn endpoint(of: UpstreamEndpointStats) -> Option<EndpointLoad> {
     let (issued, errors) = (of.total_issued_requests, of.total_error_requests);
     if issued == 0 && errors == 0 && of.load_metric_stats.is_empty() {
@@ -299,7 +298,7 @@ fn socket(of: Address) -> Option<SocketAddr> {
     Some(SocketAddr::new(of.address.parse::<IpAddr>().ok()?, u16::try_from(port).ok()?))
 }
 
-/// Sums by name; what is over the bounds, or no number that a sum could be, is left out.
+/// Sums metrics by name. Skips those over the limits, and negative or non-finite values.
 fn add_metrics(sums: &mut Vec<MetricLoad>, stats: Vec<EndpointLoadMetricStats>) {
     let is_sum = |of: &EndpointLoadMetricStats| of.total_metric_value.is_finite() && of.total_metric_value >= 0.0;
     for of in stats.into_iter().filter(is_sum) {
@@ -313,7 +312,7 @@ fn add_metrics(sums: &mut Vec<MetricLoad>, stats: Vec<EndpointLoadMetricStats>) 
     }
 }
 
-/// Zero where the field holds nonsense.
+/// Converts a protobuf duration. Invalid fields count as zero.
 fn period(of: WireDuration) -> Duration {
     let (seconds, nanos) = (u64::try_from(of.seconds).unwrap_or(0), u32::try_from(of.nanos).unwrap_or(0));
     Duration::from_secs(seconds).saturating_add(Duration::from_nanos(u64::from(nanos)))
@@ -369,7 +368,7 @@ impl LoadReportingService for LoadReports {
     }
 }
 
-/// What is sent on one stream. Owns the task that listens on it: both end together.
+/// Response side of a stream. Dropping it aborts the task that reads the reports.
 #[derive(Debug)]
 pub struct Answers {
     answers: ReceiverStream<Result<LoadStatsResponse, Status>>,
@@ -390,7 +389,7 @@ impl Drop for Answers {
     }
 }
 
-/// Until the client ends the stream, or a report breaks a limit.
+/// Reads reports until the client closes the stream or exceeds a limit.
 async fn listen(
     mut reporter: Reporter,
     mut reports: Streaming<LoadStatsRequest>,
@@ -414,7 +413,7 @@ mod tests {
     use super::*;
     use prost::Message;
 
-    /// Edges of other versions report in these bytes: the same files are what edges write in their own tests.
+    /// Edges of other versions send these bytes. The edge's own tests check its output against the same files.
     #[test]
     fn what_an_edge_reports_is_read_as_ever() {
         let took = || vec![MetricLoad { name: "tidegate.response_ms".to_owned(), finished: 2, total: 430.0 }];

@@ -1,15 +1,15 @@
-//! The delta stream as a machine without IO: requests and publications in, responses out. Owns the order of types
-//! ("make before break"), one outstanding response per type, and the limits on what a client may ask. Refuses to read
-//! a clock (milliseconds are handed in), to authenticate, and to encode beyond joining shared entries.
+//! State machine for one delta stream: takes requests and publications, produces responses. Enforces type ordering
+//! (make before break), one outstanding response per type, and request limits. It does no I/O or authentication, and
+//! the caller passes in the time.
 //!
-//! | what | goes out when |
+//! | Change | Sent when |
 //! |---|---|
 //! | CDS, EDS: new or changed | at once, CDS first |
-//! | LDS, RDS: new or changed | no CDS is unsent or un-ACKed, no EDS is that the client never had; a resource that names a cluster which the client refused waits on |
+//! | LDS, RDS: new or changed | all CDS and first-time EDS are ACKed; held back if it names a rejected cluster |
 //! | LDS, RDS: removed | at once |
-//! | CDS, EDS: removed | LDS and RDS have nothing unsent, un-ACKed or refused |
-//! | "there is no such name" | at once |
-//! | an empty response to a new wildcard | where its resources could go out, if there are none |
+//! | CDS, EDS: removed | LDS and RDS have nothing unsent, un-ACKed or rejected |
+//! | requested name does not exist | at once |
+//! | empty response to a new wildcard | it has no resources, at the point they could have been sent |
 
 use std::sync::Arc;
 
@@ -22,45 +22,45 @@ use super::subscription::{Allowed, Difference, Outstanding, Subscription};
 use super::wire::Response;
 use crate::TypeUrl;
 
-/// Why a stream must end. The engine's state is unchanged; the client may come again.
+/// Reason a stream must be closed. The engine's state is unchanged, and the client may reconnect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StreamRefusal {
     /// The request breaks the protocol or a limit; the same request will be refused again.
     #[error("{0}")]
     InvalidArgument(String),
-    /// Too many requests; come again later.
+    /// Too many requests; retry later.
     #[error("{0}")]
     ResourceExhausted(String),
-    /// There is nothing to serve this stream from (any more); come again later.
+    /// There is no configuration to serve this stream from; retry later.
     #[error("{0}")]
     Unavailable(String),
-    /// The admission said no.
+    /// Admission denied the client.
     #[error("{0}")]
     Denied(String),
-    /// The admission could not tell who this is.
+    /// Admission could not identify the client.
     #[error("{0}")]
     Unauthenticated(String),
 }
 
-/// What a request said about an outstanding response.
+/// The client's ACK or NACK of an outstanding response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The client took it.
+    /// The client accepted it.
     Acked {
-        /// The type.
+        /// Resource type.
         type_url: TypeUrl,
         /// The generation that the response was made from.
         tag: u64,
-        /// No refusal stands any more for this type.
+        /// No rejection remains for this type.
         clean: bool,
     },
     /// The client refused it.
     Nacked {
-        /// The type.
+        /// Resource type.
         type_url: TypeUrl,
         /// The generation that the response was made from.
         tag: u64,
-        /// The client's words, at most 1,024 bytes of them.
+        /// The client's error message, at most 1,024 bytes.
         message: String,
         /// (name, version) of the resources in the response, at most 16.
         resources: Vec<(Arc<str>, Arc<str>)>,
@@ -90,7 +90,7 @@ pub struct StreamMachine {
 }
 
 impl StreamMachine {
-    /// A stream that is served `variant` of `published`, opened at `now_ms`.
+    /// Creates a stream, opened at `now_ms`, that serves `variant` of `published`.
     ///
     /// # Errors
     /// [`StreamRefusal::Unavailable`] when the publication lacks the variant.
@@ -121,12 +121,12 @@ impl StreamMachine {
         published.snapshot.variants.get(variant).cloned()
     }
 
-    /// Takes a newer publication, and serves `variant` of it from now on: the client is sent what differs from what it
-    /// has. What changed twice since the last response is sent once, in its latest form.
+    /// Switches to a newer publication and serves its `variant`. The client is sent the difference from what it has. A
+    /// resource that changed twice since the last response is sent once, in its latest form.
     ///
     /// # Errors
-    /// [`StreamRefusal::Unavailable`] when it lacks the variant: the client keeps what it has and comes again, to be
-    /// admitted anew; it is never told that everything is gone.
+    /// [`StreamRefusal::Unavailable`] when the publication lacks the variant. The client keeps its configuration and
+    /// reconnects to be admitted again; it is never sent a removal of everything.
     pub fn on_published(&mut self, published: &Arc<Published>, variant: &Variant) -> Result<(), StreamRefusal> {
         if published.seq <= self.published.seq {
             return Ok(());
@@ -134,7 +134,7 @@ impl StreamMachine {
         let tables = Self::tables(published, variant).ok_or_else(|| no_variant(variant))?;
         self.published = Arc::clone(published);
         if self.variant != *variant {
-            // What it has accepted was another variant's.
+            // Earlier ACKs applied to a different variant.
             (self.variant, self.synced) = (variant.clone(), [None; 4]);
             for outstanding in self.subscriptions.iter_mut().flatten().filter_map(|s| s.outstanding.as_mut()) {
                 outstanding.complete = false;
@@ -148,10 +148,10 @@ impl StreamMachine {
         Ok(())
     }
 
-    /// Takes a request of the client.
+    /// Handles a client request.
     ///
     /// # Errors
-    /// [`StreamRefusal`] when a limit is broken; the stream must end.
+    /// [`StreamRefusal`] when a limit is exceeded; the stream must be closed.
     pub fn on_request(
         &mut self,
         request: &DeltaDiscoveryRequest,
@@ -159,7 +159,7 @@ impl StreamMachine {
     ) -> Result<Option<Answer>, StreamRefusal> {
         self.spend_token(now_ms)?;
         check_shape(request, &self.limits)?;
-        // A type that is not served is answered with nothing, and does not end the stream.
+        // An unsupported type gets no response and does not close the stream.
         let Some(type_url) = TypeUrl::parse(&request.type_url) else { return Ok(None) };
         let index = type_url.index();
         let first = self.subscriptions[index].is_none();
@@ -179,7 +179,7 @@ impl StreamMachine {
                 subscription.initial(name, version);
             }
         }
-        // An ACK must not end a stream: what it has just taken in of removals may have been much.
+        // A plain ACK must not close the stream, even if it acknowledges many removals.
         let asks = first || !request.resource_names_subscribe.is_empty();
         if asks && subscription.unknown_len() > self.limits.unknown_names_max {
             let max = self.limits.unknown_names_max;
@@ -188,12 +188,12 @@ impl StreamMachine {
         Ok(self.take_answer(type_url, request))
     }
 
-    /// The number of the publication that it serves.
+    /// Sequence number of the publication being served.
     pub(crate) fn seq(&self) -> u64 {
         self.published.seq
     }
 
-    /// Whether the client says that it holds something that is not published so.
+    /// Whether the client claims to hold a resource that differs from the published one.
     pub(crate) fn differs(&self, request: &DeltaDiscoveryRequest) -> bool {
         let Some(type_url) = TypeUrl::parse(&request.type_url) else { return false };
         let table = &self.published.snapshot.variants[&self.variant][type_url.index()];
@@ -214,7 +214,8 @@ impl StreamMachine {
         Ok(())
     }
 
-    /// The ACK or NACK in a request. A stale nonce says nothing (but the request's names were honoured).
+    /// Extracts the ACK or NACK from a request. A stale nonce is ignored, though the request's subscription changes
+    /// still apply.
     fn take_answer(&mut self, type_url: TypeUrl, request: &DeltaDiscoveryRequest) -> Option<Answer> {
         let index = type_url.index();
         let subscription = self.subscriptions[index].as_mut()?;
@@ -225,8 +226,8 @@ impl StreamMachine {
         let outstanding = subscription.outstanding.take()?;
         let tag = outstanding.tag;
         if let Some(error) = &request.error_detail {
-            // Envoy applies each cluster and listener of a response by itself and reports all faults together; a fault in
-            // an assignment or a route configuration keeps it from looking at the ones after it.
+            // Envoy applies each cluster and listener of a response independently and reports all errors together. An
+            // error in an assignment or route configuration makes it skip the ones that follow.
             subscription.reject(&outstanding, &error.message, matches!(type_url, TypeUrl::Eds | TypeUrl::Rds));
             let resources = outstanding.entries.iter().take(NACK_RESOURCES_MAX);
             return Some(Answer::Nacked {
@@ -261,8 +262,8 @@ impl StreamMachine {
             let refused = if maker { Vec::new() } else { self.refused_clusters() };
             let subscription = self.subscriptions[index].as_mut()?;
             let difference = subscription.difference(allowed, |resource| uses_any(resource, &refused));
-            // A client waits with everything else until its clusters are known, also if there are none: Envoy opens no
-            // listener before, and with `initial_fetch_timeout` 0 it waits for ever. (A delta response may be empty.)
+            // A client waits for its first CDS response, even an empty one, which delta xDS allows. Envoy opens no
+            // listener before that, and with `initial_fetch_timeout` 0 it waits forever.
             let answer = subscription.is_unanswered() && allowed.adds && difference.complete;
             if answer || !difference.adds.is_empty() || !difference.removed.is_empty() {
                 return Some(self.send(type_url, difference));
@@ -294,7 +295,7 @@ impl StreamMachine {
         if type_url == TypeUrl::Cds
             && let Some(endpoints) = self.subscriptions[TypeUrl::Eds.index()].as_mut()
         {
-            // A changed cluster warms anew and waits for its endpoints, even when these did not change.
+            // A changed cluster warms again and waits for its endpoints, even if they did not change.
             for name in &sent {
                 endpoints.resend_held(name);
             }
@@ -315,18 +316,18 @@ impl StreamMachine {
                 on_the_way || s.adds_pending(fresh_only)
             })
         };
-        // Endpoints that the client already had change all the time (weights); routes must not wait for those.
+        // Endpoints the client already has change constantly (weights), so routes must not wait for those.
         !waiting(TypeUrl::Cds, false) && !waiting(TypeUrl::Eds, true)
     }
 
-    /// Whether no listener or route that the client uses can still need what is about to be removed.
+    /// Whether removals are safe: no listener or route in use by the client can still refer to the removed resources.
     fn dependants_done(&self, now_ms: u64) -> bool {
         let users = [self.subscription(TypeUrl::Lds), self.subscription(TypeUrl::Rds)];
         let settled = users
             .iter()
             .flatten()
             .all(|s| s.outstanding.is_none() && !s.adds_pending(false) && !s.removals_pending() && !s.has_rejected());
-        // A client that has just come back asks for its types one after the other.
+        // A client that has just reconnected requests its types one after another.
         let known = users.iter().all(Option::is_some) || now_ms >= self.removals_at_ms();
         settled && known
     }
@@ -335,7 +336,7 @@ impl StreamMachine {
         self.started_ms + self.limits.removal_grace_ms
     }
 
-    /// When [`StreamMachine::next_response`] must be asked again although nothing happened, in milliseconds.
+    /// When [`StreamMachine::next_response`] must next be called even without new input, in milliseconds.
     #[must_use]
     pub fn deadline_ms(&self, now_ms: u64) -> Option<u64> {
         let at = self.removals_at_ms();
@@ -347,14 +348,14 @@ impl StreamMachine {
         self.subscription(TypeUrl::Cds).map(Subscription::rejected_fresh).unwrap_or_default()
     }
 
-    /// The newest publication (tag, seq) of which the client has accepted everything of this type that it wants;
-    /// `None` while that was never so.
+    /// The newest publication (tag, seq) for which the client has accepted all subscribed resources of this type, if
+    /// any.
     #[must_use]
     pub fn synced(&self, type_url: TypeUrl) -> Option<(u64, u64)> {
         self.synced[type_url.index()]
     }
 
-    /// Whether the type was asked for, and if so whether by wildcard.
+    /// `None` if the type is not subscribed; otherwise whether the subscription is a wildcard.
     #[must_use]
     pub fn subscribed(&self, type_url: TypeUrl) -> Option<bool> {
         self.subscription(type_url).map(Subscription::is_wildcard)
@@ -365,7 +366,7 @@ fn no_variant(variant: &Variant) -> StreamRefusal {
     StreamRefusal::Unavailable(format!("nothing is published for {variant:?}", variant = variant.as_str()))
 }
 
-/// The resource is opaque, but a use of a cluster must spell its name.
+/// Searches the encoded bytes: the resource is opaque, but any reference to a cluster contains its name.
 fn uses_any(resource: &Resource, names: &[Arc<str>]) -> bool {
     names.iter().any(|name| resource.encoded().windows(name.len().max(1)).any(|w| w == name.as_bytes()))
 }
@@ -378,7 +379,7 @@ fn clip(text: &str, max: usize) -> &str {
     &text[..end]
 }
 
-/// Limits on one request, before any of it is kept.
+/// Checks a request against the limits before any of it is stored.
 pub(crate) fn check_shape(request: &DeltaDiscoveryRequest, limits: &Limits) -> Result<(), StreamRefusal> {
     let refuse = |text: String| Err(StreamRefusal::InvalidArgument(text));
     if request.type_url.is_empty() {
@@ -390,7 +391,7 @@ pub(crate) fn check_shape(request: &DeltaDiscoveryRequest, limits: &Limits) -> R
     let lists = [&request.resource_names_subscribe, &request.resource_names_unsubscribe];
     let count = lists.iter().map(|l| l.len()).sum::<usize>() + request.initial_resource_versions.len();
     if count > limits.names_max {
-        return refuse(format!("{count} names in one request; at most {} are taken", limits.names_max));
+        return refuse(format!("{count} names in one request; the limit is {}", limits.names_max));
     }
     let names = lists.into_iter().flatten().chain(request.initial_resource_versions.keys());
     for name in names {

@@ -1,6 +1,6 @@
-//! The publishing end: snapshots in, delta responses out. The machine is [`StreamMachine`]; [`Engine`] holds what all
-//! streams share; [`AdsService`] is the shell. State-of-the-world streams would be a second machine beside
-//! `machine.rs` over the same tables, status book and body.
+//! The xDS server: turns snapshots into delta responses. [`StreamMachine`] is the per-stream state machine, [`Engine`]
+//! holds the shared state, and [`AdsService`] does the I/O. State-of-the-world xDS is not supported; it would need a
+//! second state machine over the same tables, status registry and body.
 
 mod admission;
 mod behind;

@@ -1,5 +1,4 @@
-//! One named resource, encoded once. Owns the version (a content hash) and the pre-encoded response entry; refuses to
-//! look inside the content.
+//! A named resource with opaque content, a content-hash version and a pre-encoded response entry.
 
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use ring::digest::{SHA256, digest};
 
 use crate::TypeUrl;
 
-/// Why a resource could not be made. Nothing was changed; the same input fails again.
+/// Error creating a resource. Retrying with the same input fails again.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ResourceError {
     /// The message's type is not one of the four that are served.
@@ -54,10 +53,10 @@ impl Resource {
         Self::from_any_bytes(type_url, name, &message.encode_to_vec())
     }
 
-    /// Takes the bytes that will stand in `google.protobuf.Any.value`.
+    /// Creates a resource from the bytes of `google.protobuf.Any.value`.
     ///
     /// # Errors
-    /// [`ResourceError::BadName`] when the name cannot be one.
+    /// [`ResourceError::BadName`] when the name is invalid.
     pub fn from_any_bytes(type_url: TypeUrl, name: &str, value: &[u8]) -> Result<Self, ResourceError> {
         if name.is_empty() || name == "*" || name.len() > NAME_BYTES_MAX {
             return Err(ResourceError::BadName(name.chars().take(80).collect()));
@@ -65,14 +64,14 @@ impl Resource {
         let hash = digest(&SHA256, value);
         let hash = hash.as_ref();
         let version: String = hash[..8].iter().map(|b| format!("{b:02x}")).collect();
-        // 0 and 1 are spoken for by the subscription state ("nothing held", "something else held").
+        // The subscription state reserves 0 (nothing held) and 1 (unknown version held).
         let content =
             u64::from_be_bytes([hash[0], hash[1], hash[2], hash[3], hash[4], hash[5], hash[6], hash[7]]).max(2);
         let encoded = encode_entry(type_url, name, &version, value);
         Ok(Self { type_url, name: name.into(), version: version.into(), content, encoded })
     }
 
-    /// The type.
+    /// Resource type.
     #[must_use]
     pub fn type_url(&self) -> TypeUrl {
         self.type_url
@@ -101,7 +100,7 @@ impl Resource {
         &self.encoded
     }
 
-    /// First 8 bytes of the content hash: what a stream remembers of it.
+    /// First 8 bytes of the content hash. Streams store only this.
     pub(crate) fn content(&self) -> u64 {
         self.content
     }

@@ -1,5 +1,5 @@
-//! One stream from its first request to its end: admission, the machine, the status book, the observer. Still without
-//! IO; `body.rs` feeds it.
+//! Lifecycle of one stream: admission, the stream state machine, status records and observer events. Does no I/O;
+//! `body.rs` feeds it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,12 +17,12 @@ use crate::{REFUSES_OLDER, TypeUrl};
 
 struct Admitted {
     machine: StreamMachine,
-    /// What it was admitted to.
+    /// The variant assigned at admission.
     variant: Variant,
     book: Arc<StreamBook>,
 }
 
-/// One place among the streams, taken before anything is known of the peer; given back when dropped.
+/// One slot of the stream limit, acquired before the peer is identified and released on drop.
 struct Slot(Arc<Shared>);
 
 impl Slot {
@@ -41,12 +41,13 @@ impl Drop for Slot {
     }
 }
 
-/// Whether what is published here may be older than what a client came with.
+/// Tracks whether this server's snapshot may be older than the resources a client connected with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Doubt {
-    /// It came with nothing.
+    /// The client connected with no resources.
     Fresh,
-    /// It is told nothing. One that holds the same as is published has no cause to go elsewhere, and has no deadline.
+    /// Responses are withheld. A client whose resources match the snapshot has no reason to switch servers, so it has
+    /// no deadline.
     Waits {
         until_ms: Option<u64>,
     },
@@ -109,7 +110,7 @@ impl Session {
         check_shape(request, limits)?;
         if let Some(elsewhere) = self.shared.newer().filter(|e| e.lasts && self.doubt != Doubt::Fresh) {
             let (tag, own) = (elsewhere.tag, self.shared.current.load().as_ref().map_or(0, |p| p.tag));
-            let why = format!("generation {own} is served here, and {tag} by another server: ask that one");
+            let why = format!("this server has generation {own} and another has {tag}; connect to that one");
             return Err(StreamRefusal::Unavailable(why));
         }
         let node =
@@ -131,15 +132,16 @@ impl Session {
         Ok(Admitted { machine, variant, book })
     }
 
-    /// Takes the current publication, if it is newer.
+    /// Switches to the current publication, if it is newer.
     pub(crate) fn on_signal(&mut self) -> Result<(), StreamRefusal> {
-        // Before the publication is read: the word is given for the one that stood then, and those after it.
+        // Read this before the publication: the bound applies to the publication current at that time and to later
+        // ones.
         let vouched = self.shared.vouched().filter(|vouched| self.stream <= vouched.streams);
         match (&mut self.admitted, self.shared.current.load_full()) {
             (Some(admitted), Some(published)) => {
                 let served = published.snapshot.served(&admitted.book.node.id, &admitted.variant);
                 if self.doubt == (Doubt::Waits { until_ms: None }) && admitted.machine.seq() != published.seq {
-                    // There is news that it cannot be told here.
+                    // There is an update that this server cannot safely send yet.
                     self.doubt = Doubt::from_now(&self.shared);
                 }
                 admitted.machine.on_published(&published, served)?;
@@ -153,7 +155,7 @@ impl Session {
         }
     }
 
-    /// Whether it is served something else than others that were admitted like it.
+    /// Whether the node is served an override (canary) instead of the variant it was admitted to.
     pub(crate) fn is_alone(&self) -> bool {
         let (Some(admitted), Some(published)) = (&self.admitted, self.shared.current.load_full()) else { return false };
         *published.snapshot.served(&admitted.book.node.id, &admitted.variant) != admitted.variant
@@ -186,7 +188,7 @@ impl Session {
         response
     }
 
-    /// Milliseconds until `next_response`, [`Session::is_late`] or [`Session::is_unvouched`] must be asked again.
+    /// Milliseconds until `next_response`, [`Session::is_late`] or [`Session::is_unvouched`] must be called again.
     pub(crate) fn deadline_in_ms(&self) -> Option<u64> {
         let now_ms = self.shared.now_ms();
         let at = match (&self.admitted, self.doubt) {
@@ -201,7 +203,7 @@ impl Session {
         self.opened_ms.saturating_add(self.shared.config.limits.first_request_ms)
     }
 
-    /// It has waited in vain to be vouched for.
+    /// Whether the wait for freshness confirmation has timed out.
     pub(crate) fn is_unvouched(&self) -> bool {
         self.has_waited() && !self.guards_itself()
     }
@@ -214,7 +216,7 @@ impl Session {
         self.admitted.as_ref().is_some_and(|a| a.book.node.client_features.iter().any(|f| f == REFUSES_OLDER))
     }
 
-    /// It has not said who it is, and its time for that is over.
+    /// Whether the first request is overdue.
     pub(crate) fn is_late(&self) -> bool {
         self.admitted.is_none() && self.shared.now_ms() >= self.first_request_by_ms()
     }

@@ -1,5 +1,5 @@
-//! What is published: per variant and type a sorted table of resources. Owns interning of identical content and the
-//! reuse of unchanged tables between publications; refuses to be edited once built.
+//! Immutable snapshots: a sorted table of resources per variant and type. Identical content is interned, and unchanged
+//! tables are reused between publications.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,13 +15,13 @@ use crate::TypeUrl;
 pub struct Variant(Arc<str>);
 
 impl Variant {
-    /// A variant of that name.
+    /// Creates a variant with the given name.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self(name.into())
     }
 
-    /// The name.
+    /// The variant's name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -85,7 +85,7 @@ impl Table {
         bytes
     }
 
-    /// This table, or `old` where that says the same; equal names and resources are shared with `old`.
+    /// Returns `old` if the content is equal, otherwise this table. Equal names and resources are shared with `old`.
     fn reconciled(self: Arc<Self>, old: &Arc<Self>) -> Arc<Self> {
         let same_names = self.names == old.names;
         if same_names && self.resources.iter().zip(&old.resources).all(|(a, b)| a.content() == b.content()) {
@@ -120,7 +120,7 @@ impl Snapshot {
         SnapshotBuilder::default()
     }
 
-    /// What `node` is served, which was admitted to `admitted`.
+    /// The variant served to `node`: its override, or else `admitted`.
     #[must_use]
     pub fn served<'a>(&'a self, node: &str, admitted: &'a Variant) -> &'a Variant {
         self.alone.get(node).unwrap_or(admitted)
@@ -136,8 +136,8 @@ impl Snapshot {
         self.variants.get(variant).into_iter().flat_map(move |t| t[type_url.index()].resources.iter())
     }
 
-    /// Shares with `old` whatever did not change; returns how many resources are new or changed, and how many gone,
-    /// what variants share being counted once.
+    /// Shares everything unchanged with `old`. Returns the number of new or changed resources and of removed ones,
+    /// counting shared tables once.
     pub(crate) fn reconcile(&mut self, old: &Snapshot) -> (usize, usize) {
         let (mut changed, mut removed) = (0, 0);
         let nothing = empty_tables();
@@ -186,7 +186,7 @@ impl SnapshotBuilder {
         self
     }
 
-    /// Serves `node` this variant, whatever it was admitted to, for as long as the snapshot stands.
+    /// Serves `node` this variant instead of the one it was admitted to, while this snapshot is active.
     pub fn alone(&mut self, node: &str, variant: &Variant) -> &mut Self {
         self.alone.insert(node.into(), variant.clone());
         self.variant(variant)
@@ -206,7 +206,7 @@ impl SnapshotBuilder {
         self
     }
 
-    /// The finished snapshot. Variants whose tables say the same share them.
+    /// Builds the snapshot. Variants with equal tables share them.
     #[must_use]
     pub fn build(self) -> Snapshot {
         let mut made: [Vec<Arc<Table>>; 4] = Default::default();
@@ -233,7 +233,7 @@ impl SnapshotBuilder {
 pub struct Published {
     /// The snapshot.
     pub snapshot: Snapshot,
-    /// The caller's generation; stands in `system_version_info`.
+    /// The caller's generation, sent as `system_version_info`.
     pub tag: u64,
     /// Position in this process's order of publications, from 1.
     pub seq: u64,

@@ -1,5 +1,5 @@
-//! Who is connected, what each was sent, what each took and refused. Bounded: one entry per live stream, and a fixed
-//! number of nodes that have gone. Refuses to hold content; versions are the refused resources' only.
+//! Per-stream status: which nodes are connected, and what each was sent, accepted and rejected. Holds one entry per
+//! open stream and a bounded number of disconnected nodes. Stores no content, and versions only for rejected resources.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,12 +18,12 @@ pub struct Mark {
     pub age_ms: u64,
 }
 
-/// A refusal that stands.
+/// An unresolved NACK.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NackStatus {
     /// The generation and age of the refused response.
     pub mark: Mark,
-    /// The client's words, at most 1,024 bytes.
+    /// The client's error message, at most 1,024 bytes.
     pub message: String,
     /// (name, version) of what was in the refused response, at most 16.
     pub resources: Vec<(Arc<str>, Arc<str>)>,
@@ -32,7 +32,7 @@ pub struct NackStatus {
 /// One type of one subscriber.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TypeStatus {
-    /// The type.
+    /// Resource type.
     pub type_url: TypeUrl,
     /// Subscribed to everything, or by names.
     pub wildcard: bool,
@@ -42,7 +42,7 @@ pub struct TypeStatus {
     pub acked: Option<Mark>,
     /// The newest generation whose whole content (as far as it is subscribed) the client accepted.
     pub synced_tag: Option<u64>,
-    /// The standing refusal; a later ACK lifts it.
+    /// The unresolved NACK, if any. A later ACK clears it.
     pub nacked: Option<NackStatus>,
     /// Responses sent on this stream.
     pub sent_count: u64,
@@ -55,15 +55,15 @@ pub struct TypeStatus {
 /// One stream of a node; a node with two streams has two.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// What the node said of itself.
+    /// Node metadata.
     pub node: Arc<NodeInfo>,
     /// Unique in this process.
     pub stream: u64,
-    /// What it is served.
+    /// The variant being served.
     pub variant: Variant,
-    /// False: this is the last that was known of a node with no stream left.
+    /// False if this is the last known status of a disconnected node.
     pub connected: bool,
-    /// Milliseconds since it connected, or since it went.
+    /// Milliseconds since it connected or disconnected.
     pub age_ms: u64,
     /// Its subscribed types, in make-before-break order.
     pub types: Vec<TypeStatus>,
@@ -88,7 +88,7 @@ struct Nack {
     resources: Vec<(Arc<str>, Arc<str>)>,
 }
 
-/// What a session writes down of one type.
+/// A session's status record for one resource type.
 #[derive(Debug, Default)]
 pub(crate) struct TypeBook {
     wildcard: Option<bool>,
@@ -118,7 +118,7 @@ impl TypeBook {
         self.counts[2] += 1;
     }
 
-    /// Whether that is news.
+    /// Updates the subscription state and returns whether it changed.
     pub(crate) fn state(&mut self, wildcard: Option<bool>, synced: Option<(u64, u64)>) -> bool {
         let before = (self.wildcard, self.synced);
         (self.wildcard, self.synced) = (wildcard, synced);
@@ -159,11 +159,11 @@ impl StreamBook {
         self.types.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// It is served another variant from now on, of which it has accepted nothing yet.
+    /// Records the variant being served. Switching variants resets the sync state.
     pub(crate) fn serve(&self, variant: &Variant) {
         let mut served = self.variant.lock().unwrap_or_else(PoisonError::into_inner);
         if *served != *variant {
-            // Under both locks: nobody reads the new name beside what was accepted of the old one.
+            // Hold both locks, so no reader sees the new variant with the old one's sync state.
             self.types().iter_mut().for_each(|t| t.synced = None);
             served.clone_from(variant);
         }
@@ -186,7 +186,7 @@ impl StreamBook {
 #[derive(Debug, Default)]
 struct Books {
     live: BTreeMap<u64, Arc<StreamBook>>,
-    /// (status when it went, when)
+    /// (final record, disconnect time)
     gone: VecDeque<(Arc<StreamBook>, u64)>,
 }
 
@@ -202,7 +202,7 @@ impl StatusBook {
         self.books.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something was written down that is no age.
+    /// Records that something other than an age changed.
     pub(crate) fn changed(&self) {
         self.changes.fetch_add(1, Ordering::Relaxed);
     }
@@ -253,7 +253,8 @@ impl StatusBook {
         nodes
     }
 
-    /// Of the subscribers to a type whose variant `counts`: how many hold publication `seq` of it or a later one, and the others' ids.
+    /// Among subscribers to a type whose variant passes `counts`, returns how many have publication `seq` or later, and
+    /// the ids of the rest.
     pub(crate) fn holders(&self, of: TypeUrl, seq: u64, counts: impl Fn(&Variant) -> bool) -> (usize, Vec<String>) {
         let (mut acked, mut outstanding) = (0, Vec::new());
         for book in self.books().live.values() {

@@ -1,5 +1,5 @@
-//! One type on one stream: what is subscribed, what the client was sent, what it refused. Owns the difference between
-//! that and a table; refuses to know about other types and about order (that is `machine.rs`).
+//! State of one resource type on one stream: what is subscribed, sent and rejected, and the difference from a table.
+//! Ordering between types is handled by [`super::StreamMachine`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::resource::Resource;
 use super::snapshot::Table;
 
-/// Held content that is not what any table says: the client's copy is of an unknown version.
+/// Content marker for a resource that the client holds at an unknown version.
 const OTHER: u64 = 1;
 
 /// A set of positions.
@@ -30,14 +30,14 @@ impl Bits {
     }
 }
 
-/// What is remembered of a name that the table lacks. Kept only while one of the first three is true.
+/// State of a name that is not in the table. Kept only while one of the first three fields is true.
 #[derive(Debug, Default, Clone, Copy)]
 struct Outside {
     /// Subscribed by name.
     named: bool,
     /// The client may hold it.
     held: bool,
-    /// The client is owed the answer that there is no such resource.
+    /// The client must be notified that the resource does not exist.
     owed: bool,
     /// The client refused to remove it: not tried again before the table changes.
     refused: bool,
@@ -47,7 +47,7 @@ struct Outside {
 #[derive(Debug, Clone, Copy)]
 struct Rejected {
     content: u64,
-    /// The client has never accepted any version of it: what depends on it must wait.
+    /// The client has never accepted any version, so resources that depend on it must wait.
     fresh: bool,
 }
 
@@ -99,9 +99,9 @@ pub(crate) struct Subscription {
     wildcard: bool,
     outside: BTreeMap<Arc<str>, Outside>,
     rejected: BTreeMap<Arc<str>, Rejected>,
-    /// The last refusal named the resources it meant, so that an ACK of others does not lift it.
+    /// The last NACK named specific resources, so an ACK of others does not clear it.
     rejected_by_name: bool,
-    /// The wildcard is new and no response has followed it: it is answered even if there is nothing to say.
+    /// A new wildcard has had no response yet. It gets one even if that is empty.
     unanswered: bool,
     /// False only when the difference to the table is known to be empty.
     dirty: bool,
@@ -134,8 +134,9 @@ impl Subscription {
         self.wildcard
     }
 
-    /// Names that are remembered although no table has them and the client holds nothing of them: what a hostile client
-    /// could grow. What it holds is owed a removal; it was there once, and one request bounds how many it may claim.
+    /// Number of tracked names that are in no table and not held by the client, which a hostile client could grow
+    /// without bound. Held names are excluded: they are due for removal, and the request limit bounds how many can be
+    /// claimed.
     pub(crate) fn unknown_len(&self) -> usize {
         self.outside.values().filter(|o| !o.held).count()
     }
@@ -146,7 +147,7 @@ impl Subscription {
             self.unanswered |= !self.wildcard;
             self.wildcard = true;
         } else if let Some(at) = self.table.position(name) {
-            // Asked for again: sent again, though nothing changed (a client that warms a cluster relies on it).
+            // Resend on a repeated subscription even if unchanged. A client warming a cluster relies on this.
             let again = self.held[at] != 0;
             self.resend.set(at, again);
             self.named.set(at, true);
@@ -157,7 +158,7 @@ impl Subscription {
         self.adopt_outstanding();
     }
 
-    /// A response under way may bring the client what it had left and now wants again.
+    /// An in-flight response may deliver a resource that the client unsubscribed from and has now subscribed to again.
     fn adopt_outstanding(&mut self) {
         let Some(outstanding) = &self.outstanding else { return };
         for entry in &outstanding.entries {
@@ -183,13 +184,13 @@ impl Subscription {
             let was = self.named.get(at);
             self.named.set(at, false);
             if was && self.wildcard {
-                // Still wanted by the wildcard: the client dropped it, so it is owed a copy.
+                // The wildcard still covers it, but the client has dropped its copy, so resend it.
                 self.resend.set(at, true);
             }
             self.forget_unwanted(at);
         } else if let Some(entry) = self.outside.get_mut(name) {
             let was = std::mem::replace(&mut entry.named, false);
-            // Under a wildcard a name that was asked for is owed an answer, and a removal that waits still goes out.
+            // Under a wildcard, a name that was requested still needs a response, and a pending removal is still sent.
             entry.owed = was && self.wildcard;
             if !self.wildcard || (!entry.owed && !entry.held) {
                 self.outside.remove(name);
@@ -205,7 +206,7 @@ impl Subscription {
         }
     }
 
-    /// What the client says it already has, on its first request of the type.
+    /// Records a version from `initial_resource_versions` in the first request of the type.
     pub(crate) fn initial(&mut self, name: &str, version: &str) {
         if let Some(at) = self.table.position(name) {
             if self.wanted(at) {
@@ -236,7 +237,7 @@ impl Subscription {
         self.rejected.retain(|name, r| table.content(name).is_some_and(|c| r.fresh || c == r.content));
     }
 
-    /// Refusals of what the table still says.
+    /// Rejections that apply to the table's current content.
     fn standing(&self) -> impl Iterator<Item = (&Arc<str>, &Rejected)> {
         self.rejected.iter().filter(|(name, r)| self.table.content(name) == Some(r.content))
     }
@@ -298,7 +299,7 @@ impl Subscription {
         self.dirty && self.outside.values().any(|o| o.owed && !o.held)
     }
 
-    /// Whether anything at all waits to be sent. Remembers the answer "nothing".
+    /// Whether anything is waiting to be sent. Caches a negative result.
     pub(crate) fn pending(&mut self) -> bool {
         let pending = self.unanswered || self.adds_pending(false) || self.removals_pending() || self.answers_pending();
         self.dirty = pending;
@@ -319,7 +320,7 @@ impl Subscription {
         self.standing().filter(|(_, r)| r.fresh).map(|(n, _)| Arc::clone(n)).collect()
     }
 
-    /// What a response may hold now; `waits` keeps a resource back.
+    /// Computes what can go into a response now. `waits` holds a resource back.
     pub(crate) fn difference(&self, allowed: Allowed, waits: impl Fn(&Resource) -> bool) -> Difference {
         let mut found = Difference { complete: true, ..Difference::default() };
         if !self.dirty {
@@ -357,7 +358,7 @@ impl Subscription {
         found
     }
 
-    /// Takes the difference as sent; returns its resources, and the removed names that the client may have held.
+    /// Marks the difference as sent. Returns its resources, and the removed names that the client may have held.
     pub(crate) fn mark_sent(&mut self, difference: &Difference) -> (Vec<SentEntry>, Vec<Arc<str>>) {
         let mut removed = Vec::new();
         self.unanswered = false;
@@ -393,7 +394,7 @@ impl Subscription {
         &self.table
     }
 
-    /// The client took these.
+    /// Records an ACK of these entries.
     pub(crate) fn accept(&mut self, entries: &[SentEntry]) {
         for entry in entries {
             self.rejected.remove(&entry.name);
@@ -404,10 +405,11 @@ impl Subscription {
         }
     }
 
-    /// The client refused these, or those of them that its words name. They stay unsent until their content changes.
+    /// Records a NACK of the resources named in the error message, or of all if it names none. They are not resent
+    /// until their content changes.
     ///
-    /// With `again`, those that the words do not name are sent once more, without the refused ones: the client may have
-    /// stopped at the first fault. It ends, for each refusal leaves fewer.
+    /// With `again`, the resources it does not name are resent without the rejected ones, because the client may have
+    /// stopped at the first error. This terminates, since each NACK leaves fewer.
     pub(crate) fn reject(&mut self, outstanding: &Outstanding, words: &str, again: bool) {
         let (entries, removed) = (&outstanding.entries, &outstanding.removed);
         let names = entries.iter().map(|e| &e.name).chain(removed);
@@ -415,7 +417,7 @@ impl Subscription {
         self.rejected_by_name = by_name;
         let meant = |name: &str| !by_name || mentions(words, name);
         for entry in entries.iter().filter(|e| meant(&e.name)) {
-            // A newer content is on its way already, and will be judged by itself.
+            // If newer content is already pending, it gets its own ACK or NACK.
             if self.table.content(&entry.name) == Some(entry.content) {
                 let rejected = Rejected { content: entry.content, fresh: entry.fresh };
                 self.rejected.insert(Arc::clone(&entry.name), rejected);
@@ -434,7 +436,7 @@ impl Subscription {
     }
 }
 
-/// Whether `words` contain `name` as a word of its own.
+/// Whether the error message contains `name` as a whole word.
 fn mentions(words: &str, name: &str) -> bool {
     let part = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '-' || c == '_' || c == '/');
     words

@@ -1,5 +1,5 @@
-//! Bytes on the wire: a delta response from shared entries, and gRPC message framing. Copies no resource but to join
-//! more than three into one frame (every queued body frame costs an h2 slot that is never given back).
+//! Encodes a delta response from shared entries, with gRPC framing. Resources are copied only to join more than three
+//! into one frame, because every queued body frame takes an h2 slot that is never released.
 
 use std::sync::Arc;
 

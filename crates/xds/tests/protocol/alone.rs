@@ -1,4 +1,4 @@
-//! One node is served another variant than all others, and comes back.
+//! Per-node overrides: one node is served a canary variant and then returns to the shared one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,7 +35,7 @@ async fn update(events: &mut Events, within: Duration) -> Option<Update> {
     .ok()
 }
 
-/// What all are served, and beside it `b` for the node `two`.
+/// The shared variant, plus a canary for node `two` with different content for `b`.
 fn with_trial(items: &[Item<'_>], b: &str) -> Snapshot {
     let (all, alone) = (variant(), Variant::new("all/trial"));
     let mut builder = Snapshot::builder();
@@ -65,19 +65,19 @@ async fn one_node_is_served_alone_under_the_same_tag_and_comes_back() {
     };
 
     server.engine.publish(with_trial(&items, "other"), 1).unwrap();
-    let tried = update(&mut at_two, SOON).await.expect("what differs");
+    let tried = update(&mut at_two, SOON).await.expect("the difference");
     let names = |u: &Update| u.added.iter().map(|r| (r.name.clone(), r.value.to_vec())).collect::<Vec<_>>();
     assert_eq!((names(&tried), tried.tag), (vec![("b".to_owned(), b"other".to_vec())], Some(1)));
-    assert!(!synced("all/trial"), "it has not answered: what it took before was another variant's");
-    assert!(update(&mut at_one, QUIET).await.is_none(), "nobody else is told anything");
+    assert!(!synced("all/trial"), "the canary is not ACKed yet; earlier ACKs were for another variant");
+    assert!(update(&mut at_one, QUIET).await.is_none(), "other nodes get no update");
     two.ack(&tried.token).await.unwrap();
-    until("it holds all of what it tries", || synced("all/trial")).await;
+    until("the canary is fully ACKed", || synced("all/trial")).await;
 
     server.engine.publish(snapshot(&items), 1).unwrap();
-    let back = update(&mut at_two, SOON).await.expect("what stood before");
+    let back = update(&mut at_two, SOON).await.expect("the previous content");
     assert_eq!(names(&back), [("b".to_owned(), b"cb".to_vec())]);
     two.ack(&back.token).await.unwrap();
-    until("it is served as all others", || synced("all")).await;
+    until("the node is back on the shared variant", || synced("all")).await;
     assert!(update(&mut at_one, QUIET).await.is_none());
 }
 
@@ -90,13 +90,13 @@ async fn who_refuses_what_it_alone_is_served_does_not_hold_up_its_return() {
     two.ack(&all.token).await.unwrap();
     until("it has it", || server.engine.acked_by_all(1).acked == 1).await;
     server.engine.publish(with_trial(&items, "bad"), 1).unwrap();
-    let bad = update(&mut events, SOON).await.expect("what differs");
+    let bad = update(&mut events, SOON).await.expect("the difference");
     two.nack(&bad.token, "b: no").await.unwrap();
-    until("the refusal stands", || server.engine.acked_by_all(1).outstanding == ["two"]).await;
+    until("the NACK is recorded", || server.engine.acked_by_all(1).outstanding == ["two"]).await;
     server.engine.publish(snapshot(&items), 1).unwrap();
-    let back = update(&mut events, SOON).await.expect("what stood before");
+    let back = update(&mut events, SOON).await.expect("the previous content");
     two.ack(&back.token).await.unwrap();
-    until("all is well", || server.engine.acked_by_all(1).is_complete()).await;
+    until("all subscribers have ACKed", || server.engine.acked_by_all(1).is_complete()).await;
 }
 
 /// Why the client's stream ended, if it does in time.
@@ -122,13 +122,13 @@ async fn who_is_named_makes_room_but_not_who_is_served_alone() {
     let streams: BTreeSet<u64> = nodes.iter().filter(|n| n.node.id != "three").map(|n| n.stream).collect();
     assert_eq!(streams.len(), 2);
     server.engine.spare(streams, Duration::ZERO);
-    let why = end(&mut named.1, SOON).await.expect("it is sent on");
+    let why = end(&mut named.1, SOON).await.expect("the stream is closed");
     assert!(why.contains("other servers have fewer subscribers"), "{why}");
     assert_eq!((end(&mut alone.1, QUIET).await, end(&mut other.1, QUIET).await), (None, None));
-    // What it tries has ended, and it is still named.
+    // The canary has ended, and the stream is still listed for rebalancing.
     server.engine.publish(snapshot(&items), 1).unwrap();
     assert!(end(&mut alone.1, SOON).await.is_some());
-    // It has come back by another stream, which nobody named.
-    until("nobody is lost", || server.engine.connected() == 3).await;
+    // The client has reconnected on a new stream, which is not listed.
+    until("all clients have reconnected", || server.engine.connected() == 3).await;
     assert_eq!(end(&mut named.1, QUIET).await, None);
 }

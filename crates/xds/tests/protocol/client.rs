@@ -79,7 +79,7 @@ async fn failover_resumes_with_the_known_versions() {
     until("acked there", || two.engine.acked_by_all(1).acked == 1).await;
 }
 
-/// At which of `servers` the client's next stream is.
+/// Index of the server that the client connects to next.
 async fn found(events: &mut mpsc::Receiver<ClientEvent>, servers: &[Server]) -> usize {
     loop {
         if let ClientEvent::Connected { server, .. } = next(events).await {
@@ -106,7 +106,7 @@ async fn a_client_begins_where_its_name_says_and_goes_on_from_there() {
     let (_client, mut events, _task) = client("edge-7");
     let (_again, mut again, _task) = client("edge-7");
     let first = found(&mut events, &servers).await;
-    assert_eq!(found(&mut again, &servers).await, first, "after a start it is there again");
+    assert_eq!(found(&mut again, &servers).await, first, "the same node id picks the same server");
     servers[first].engine.shutdown(Duration::ZERO);
     assert_ne!(found(&mut events, &servers).await, first);
 }
@@ -156,24 +156,24 @@ async fn a_server_that_is_behind_tells_nothing_older_and_sends_its_clients_on() 
         config.known = [(Cds, [("a".to_owned(), version("new"))].into())].into();
         config
     };
-    // What was decided a moment ago is known elsewhere and not here yet.
+    // Another server has a generation that has not reached this one yet.
     one.engine.elsewhere(Elsewhere { tag: 2, lasts: false });
     let (_client, mut comes, _task) = AdsClient::spawn(coming("comes", &[&one])).unwrap();
     until("it is connected", || one.engine.connected() == 1).await;
     let (client, mut fresh, _task) = AdsClient::spawn(client_config(&[&one, &two], "fresh")).unwrap();
     let old = update(&mut fresh).await;
-    assert_eq!(added(&old), [("a", &b"old"[..])], "who has nothing is served");
+    assert_eq!(added(&old), [("a", &b"old"[..])], "an empty client is served");
     client.ack(&old.token).await.unwrap();
     let sent = |id: &str| {
         let nodes = one.engine.nodes();
         nodes.iter().filter(|n| n.node.id == id).flat_map(|n| &n.types).filter(|t| t.sent.is_some()).count()
     };
-    assert_eq!((sent("fresh"), sent("comes")), (1, 0), "who has something may have what is newer");
+    assert_eq!((sent("fresh"), sent("comes")), (1, 0), "a client with resources may have newer ones");
     one.engine.publish(snapshot(&[(Cds, "a", "newest")]), 2).unwrap();
     assert_eq!(added(&update(&mut comes).await), [("a", &b"newest"[..])]);
     assert_eq!(added(&update(&mut fresh).await), [("a", &b"newest"[..])]);
 
-    // It does not come here: everybody goes where it is, and nobody who has something is taken.
+    // The lag persists: open streams are closed, and clients with resources are rejected.
     one.engine.elsewhere(Elsewhere { tag: 3, lasts: true });
     assert_eq!(added(&update(&mut fresh).await), [("a", &b"new"[..])], "of the other server");
     let (_client, mut late, _task) = AdsClient::spawn(coming("late", &[&one])).unwrap();
@@ -182,10 +182,10 @@ async fn a_server_that_is_behind_tells_nothing_older_and_sends_its_clients_on() 
             break reason;
         }
     };
-    assert!(refused.contains("generation 2 is served here, and 3 by another server"), "{refused}");
+    assert!(refused.contains("this server has generation 2 and another has 3"), "{refused}");
     until("nobody is left", || one.engine.connected() == 0).await;
     one.engine.elsewhere(Elsewhere { tag: 2, lasts: false });
-    until("they are taken again", || one.engine.connected() == 2).await;
+    until("clients are accepted again", || one.engine.connected() == 2).await;
 }
 
 #[tokio::test]
@@ -211,7 +211,7 @@ async fn who_holds_anything_is_told_nothing_until_the_server_knows_itself_curren
         assert!(matches!(&said, ClientEvent::Disconnected { reason, .. } if reason.contains("older")), "{said:?}");
     };
     let (_client, mut careful, _task) = holding("own", &[tidegate_xds::REFUSES_OLDER]);
-    assert_eq!(update(&mut careful).await.tag, Some(1), "who compares generations is served without a store");
+    assert_eq!(update(&mut careful).await.tag, Some(1), "a client that compares generations is served without confirmation");
     let (_client, mut same, _task) = holding("old", &[]);
     let (_client, mut other, _task) = holding("new", &[]);
     is_sent_on(&mut other).await;
@@ -259,7 +259,7 @@ async fn it_never_gives_up() {
 
 #[tokio::test]
 async fn a_server_that_hangs_is_left() {
-    // It accepts and never speaks.
+    // This listener accepts connections and never responds.
     let hung = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = server(&[(Cds, "a", "ca")]).await;
     let mut config = client_config(&[&server], "edge");

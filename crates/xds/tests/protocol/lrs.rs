@@ -106,7 +106,7 @@ fn report(rows: Vec<UpstreamLocalityStats>) -> LoadStatsRequest {
 }
 
 async fn hear(from: &mut mpsc::UnboundedReceiver<Told>) -> Told {
-    timeout(SOON, from.recv()).await.expect("in time").expect("is told")
+    timeout(SOON, from.recv()).await.expect("in time").expect("an event")
 }
 
 async fn end(stream: &mut Streaming<LoadStatsResponse>) -> Code {
@@ -172,7 +172,7 @@ async fn metrics_are_summed_by_name_and_bounded() {
     let metrics = &clusters[0].localities[0].metrics;
     assert_eq!(metrics[0], MetricLoad { name: "ms".into(), finished: 3, total: 40.0 });
     assert_eq!(metrics.len(), METRICS_MAX, "the last and the long name are left out");
-    // What no sum could be is left out too, and two that are too large together are the largest.
+    // Invalid values are skipped, and a sum that overflows saturates.
     out.send(report(vec![with(0, vec![stat("ms", 1, f64::MAX), stat("ms", 1, f64::MAX)])])).await.unwrap();
     let Told::Reported(_, clusters) = hear(&mut hears).await else { panic!("no report") };
     let largest = MetricLoad { name: "ms".into(), finished: 2, total: f64::MAX };
@@ -196,7 +196,7 @@ async fn endpoints_are_told_by_address_and_bounded() {
         ..UpstreamEndpointStats::default()
     };
     let with = |region, rows| UpstreamLocalityStats { upstream_endpoint_stats: rows, ..row(region, 0, 9, 0) };
-    // Idle ones, names, ports that are none and nothing at all are left out and take no room.
+    // Idle endpoints, host names, invalid ports and missing addresses are skipped and do not count towards the limit.
     let first = vec![stat(at("10.0.0.1", 80), 5, 1), stat(at("10.0.0.2", 80), 0, 0), stat(at("a.example", 80), 1, 0)];
     let second = vec![stat(at("::1", 80), 2, 2), stat(at("10.0.0.3", 70_000), 1, 0), stat(None, 1, 0)];
     let third = (1..9).map(|i| stat(at(&format!("10.0.1.{i}"), 80), 1, 0)).collect();
@@ -212,7 +212,7 @@ async fn endpoints_are_told_by_address_and_bounded() {
     assert_eq!(told, [vec![of("10.0.0.1:80", 5, 1)], vec![of("[::1]:80", 2, 2)], vec![of("10.0.1.1:80", 1, 0)]]);
 }
 
-/// What the sender measured is what the receiver is told, once.
+/// The receiver gets each measurement from the sender exactly once.
 #[tokio::test]
 async fn a_measure_comes_whole_over_the_wire() {
     struct Timed(std::sync::Mutex<(u64, u64)>);
@@ -246,7 +246,7 @@ async fn a_measure_comes_whole_over_the_wire() {
                 assert_eq!(of.name, "ms");
                 sums = (sums.0 + of.finished, sums.1 + of.total);
             }
-            assert!(sums.0 <= expected.0, "told twice");
+            assert!(sums.0 <= expected.0, "reported twice");
         }
         assert_eq!(single, (expected.0 + 1, 1, expected.1), "the same by endpoint");
         *timed.0.lock().unwrap() = (5, 860);
@@ -302,7 +302,7 @@ async fn limits_end_the_stream_that_breaks_them() {
     }
 }
 
-/// The place of the stream before is given back a moment after its end.
+/// Retries, because the previous stream's slot is released shortly after it ends.
 async fn open_when_free(address: SocketAddr) -> Opened {
     timeout(SOON, async {
         loop {
@@ -329,7 +329,7 @@ impl LoadSource for Counts {
     }
 }
 
-/// (issued, in progress, dropped) of the next report that says anything.
+/// (issued, in progress, dropped) of the next non-empty report.
 async fn next_counts(hears: &mut mpsc::UnboundedReceiver<Told>) -> (u64, u64, u64) {
     loop {
         if let Told::Reported(_, clusters) = hear(hears).await
@@ -358,8 +358,8 @@ async fn the_sender_follows_its_subscription_and_loses_no_count() {
     to.send_replace(address(one));
     assert_eq!(hear(&mut hears).await, Told::Opened("edge-1".into()));
     assert_eq!(next_counts(&mut hears).await, (5, 2, 5));
-    assert_eq!(next_counts(&mut hears).await, (0, 2, 0), "what is open stays");
-    // Where it is refused it tries again, until its caller is somewhere else.
+    assert_eq!(next_counts(&mut hears).await, (0, 2, 0), "in-flight requests are reported again");
+    // When rejected, the reporter retries until its caller switches servers.
     to.send_replace(address(dead));
     while hear(&mut hears).await != Told::Gone("edge-1".into()) {}
     *counts.0.lock().unwrap() = (9, 0);

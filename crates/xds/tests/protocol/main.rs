@@ -1,4 +1,4 @@
-//! One binary: the machine against a model, and black-box tests of the protocol's rules over loopback.
+//! Model-based tests of the stream state machine, and black-box protocol tests over loopback.
 
 mod alone;
 mod client;

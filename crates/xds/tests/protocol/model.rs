@@ -1,5 +1,5 @@
-//! The machine against a model: whatever a client does and whatever is published, it never receives what it has not
-//! asked for, never two responses at once, and in the end holds the snapshot restricted to its subscription.
+//! Model-based test of the stream state machine. For any client actions and publications, the client never receives an
+//! unrequested resource or two responses at once, and ends up with the subscribed part of the snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,12 +56,12 @@ struct ClientType {
     started: bool,
     wildcard: bool,
     names: BTreeSet<String>,
-    /// Name → version, as the client took them.
+    /// Name → version, as accepted by the client.
     holds: BTreeMap<String, String>,
     outstanding: Option<DeltaDiscoveryResponse>,
-    /// The wildcard is new: an empty response may say that there is nothing, once.
+    /// The wildcard is new, so one empty response is allowed.
     unanswered: bool,
-    /// Told by name that it does not exist.
+    /// Names that the server reported as missing.
     told_missing: BTreeSet<String>,
 }
 
@@ -148,7 +148,7 @@ impl Run {
             if *name == "*" {
                 (client.wildcard, client.unanswered) = (false, false);
             } else if client.names.remove(*name) {
-                // By the protocol the client drops it now, even under a wildcard, and is told of it again.
+                // The protocol has the client drop it now, even under a wildcard, and the server resend it.
                 client.holds.remove(*name);
             }
         }
@@ -228,13 +228,13 @@ impl Run {
 
     /// ACKs everything until nothing comes, then compares.
     fn settle_and_check(mut self) {
-        // What was refused is held back until it changes: change everything, so that nothing is refused any more.
+        // Rejected resources are held back until they change, so change everything.
         let mut changed: Vec<_> = self.world.iter().map(|((t, n), c)| (*t, *n, Some(c + 10))).collect();
         changed.extend(TypeUrl::ALL.map(|t| (t, "z", Some(0))));
         self.now_ms += self.limits.removal_grace_ms;
         self.step(Step::Publish(changed));
         for round in 0.. {
-            assert!(round < 200, "it does not come to rest");
+            assert!(round < 200, "the stream does not converge");
             let waiting: Vec<TypeUrl> =
                 self.client.iter().filter(|(_, c)| c.outstanding.is_some()).map(|(t, _)| *t).collect();
             if waiting.is_empty() {
@@ -257,7 +257,7 @@ impl Run {
                 let newest = Some((self.published.tag, self.published.seq));
                 assert_eq!(self.machine.synced(*type_url), newest, "{type_url} counts as acked");
                 for name in client.names.iter().filter(|n| !expected.contains_key(*n)) {
-                    assert!(client.told_missing.contains(name), "{name} was never said to be missing");
+                    assert!(client.told_missing.contains(name), "{name} was never reported missing");
                 }
             }
         }
@@ -272,7 +272,7 @@ fn check(steps: impl IntoIterator<Item = Step>) {
     run.settle_and_check();
 }
 
-/// Runs that once lost a removal, each in its own way.
+/// Regression cases, each of which lost a removal in a different way.
 #[test]
 fn a_removal_is_never_lost() {
     let there = |content| Step::Publish(vec![(TypeUrl::Eds, "c", content)]);
@@ -283,7 +283,7 @@ fn a_removal_is_never_lost() {
     check([star(), ack(), there(Some(0)), there(None), leave("c")]);
     // A removal that the client refused.
     check([star(), ack(), there(Some(0)), ack(), there(None), Step::Nack(TypeUrl::Eds)]);
-    // Left and wanted again while a response that brings it is under way; then gone, before or after.
+    // Unsubscribed and resubscribed while a response with the resource is in flight; removed before or after that.
     check([there(Some(0)), star(), there(None), leave("*"), star()]);
     check([there(Some(0)), star(), leave("*"), star(), there(None)]);
 }

@@ -1,5 +1,5 @@
-//! The protocol's rules as seen from the wire. Each test is named by its number in the project's list of rules for an
-//! xDS server (delta rows).
+//! Black-box tests of the delta xDS protocol rules. Each test name carries the rule's number in the project's list of
+//! xDS server rules.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -321,7 +321,7 @@ async fn row_31_route_to_a_refused_cluster_is_never_sent() {
     assert_eq!(names(&raw.next_of(Rds).await), ["r"]);
 }
 
-/// Of two assignments in one response a client names one as bad. It may have stopped there: the other is sent again.
+/// A client NACKs one of two assignments in a response. It may have stopped there, so the other is resent.
 #[tokio::test]
 async fn what_a_refusal_does_not_name_is_sent_again_alone() {
     let server = server(&AB).await;
@@ -336,9 +336,9 @@ async fn what_a_refusal_does_not_name_is_sent_again_alone() {
     assert_eq!((names(&again), &again.resources[0].version), (vec!["a"], &version("good")));
     raw.ack(&again).await;
     raw.quiet().await;
-    assert_eq!(server.engine.acked_by_all(2).outstanding, ["n"], "the refused one stands");
+    assert_eq!(server.engine.acked_by_all(2).outstanding, ["n"], "the NACK is unresolved");
     let shown = server.engine.nodes()[0].types[0].nacked.as_ref().map(|n| n.message.clone());
-    assert_eq!(shown.as_deref(), Some("assignment `b`: bad"), "the other's ACK does not lift it");
+    assert_eq!(shown.as_deref(), Some("assignment `b`: bad"), "ACKing the other resource does not clear the NACK");
     server.engine.publish(snapshot(&[(Eds, "a", "good"), (Eds, "b", "mended")]), 3).unwrap();
     let mended = raw.next_of(Eds).await;
     assert_eq!(names(&mended), ["b"]);
@@ -365,7 +365,7 @@ async fn a_new_wildcard_is_answered_once_even_if_there_is_nothing() {
     }
 }
 
-/// A fleet shrinks while a client is away: what it held and is gone does not count as asked for in vain.
+/// The fleet shrinks while a client is disconnected. Removed resources that it held do not count as unknown names.
 #[tokio::test]
 async fn a_client_that_held_more_than_may_be_unknown_comes_back() {
     let limits = Limits { unknown_names_max: 50, ..Limits::default() };
@@ -382,14 +382,14 @@ async fn a_client_that_held_more_than_may_be_unknown_comes_back() {
         removed += response.removed_resources.len();
         raw.ack(&response).await;
     }
-    // Names that were never there count as before.
+    // Names that never existed still count.
     let mut more = request(Eds);
     more.resource_names_subscribe = (0..51).map(|i| format!("x{i}")).collect();
     raw.send(more).await;
     assert_eq!(raw.end().await.code(), Code::InvalidArgument);
 }
 
-/// A place is taken when a stream opens, and lost when nothing is said on it.
+/// A stream takes a slot when it opens, and loses it if it sends no request.
 #[tokio::test]
 async fn a_stream_counts_before_it_speaks_and_not_for_long() {
     let limits = Limits { streams_max: 2, first_request_ms: 300, ..Limits::default() };
@@ -475,7 +475,7 @@ async fn row_42_and_43_answers_are_shown_told_and_cleared() {
     let all = raw.next().await;
     raw.nack(&all, "cluster a: no such thing").await;
     assert!(matches!(events.recv().await, Some(Event::Connected(node, _)) if node.id == "n"));
-    let Some(Event::Nacked(nack)) = events.recv().await else { panic!("no NACK was told") };
+    let Some(Event::Nacked(nack)) = events.recv().await else { panic!("no NACK event") };
     assert_eq!((nack.answer.tag, nack.answer.type_url, &*nack.message), (7, Cds, "cluster a: no such thing"));
 
     let nodes = server.engine.nodes();
@@ -494,7 +494,7 @@ async fn row_42_and_43_answers_are_shown_told_and_cleared() {
     let status = server.engine.nodes()[0].types[0].clone();
     assert_eq!((status.acked.unwrap().tag, status.synced_tag, status.nacked), (8, Some(8), None));
 
-    // Nothing changes for this subscriber: it counts all the same.
+    // Nothing changes for this subscriber, but it still counts as having ACKed.
     server.engine.publish(snapshot(&[(Cds, "a", "mended"), AB[1], (Rds, "r", "x")]), 9).unwrap();
     until("9 is acked by all", || server.engine.acked_by_all(9).acked == 1).await;
     drop(raw);
@@ -533,7 +533,7 @@ impl Admission for ByCluster {
     fn admit(&self, node: &NodeInfo) -> Result<Variant, Denied> {
         assert!(node.peer.address.unwrap().ip().is_loopback());
         match node.cluster.as_str() {
-            "stranger" => Err(Denied::Permission("a stranger".into())),
+            "stranger" => Err(Denied::Permission("not allowed".into())),
             "nobody" => Err(Denied::Unauthenticated("who?".into())),
             cluster => Ok(Variant::new(cluster)),
         }
@@ -686,6 +686,6 @@ async fn row_37_a_client_that_does_not_read_holds_nothing_but_the_newest_publica
         stuck.send(blind).await;
     }
     let alive = || published.iter().filter(|p| p.upgrade().is_some()).count();
-    until("old publications are let go", || alive() <= 3).await;
+    until("old publications are freed", || alive() <= 3).await;
     assert_eq!(server.engine.connected(), 2);
 }

@@ -18,9 +18,9 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Status, Streaming};
 
-/// How long a test waits for what must come.
+/// Timeout for an expected event.
 pub(crate) const SOON: Duration = Duration::from_secs(10);
-/// How long a test listens for what must not come.
+/// How long to wait to confirm that nothing arrives.
 pub(crate) const QUIET: Duration = Duration::from_millis(120);
 
 pub(crate) fn variant() -> Variant {
@@ -116,7 +116,7 @@ pub(crate) fn with_versions(mut request: DeltaDiscoveryRequest, versions: &[(&st
     request
 }
 
-/// A stream that says exactly what a test makes it say.
+/// A stream that sends exactly the requests a test gives it.
 pub(crate) struct Raw {
     requests: mpsc::Sender<DeltaDiscoveryRequest>,
     responses: Streaming<DeltaDiscoveryResponse>,
@@ -142,7 +142,7 @@ impl Raw {
     }
 
     pub(crate) async fn send(&mut self, request: DeltaDiscoveryRequest) {
-        // A stream that the server has ended takes no more; the test will read why.
+        // Sending fails once the server has closed the stream; the test then reads the status.
         let _ = self.requests.send(request).await;
     }
 
@@ -197,7 +197,7 @@ pub(crate) fn names(response: &DeltaDiscoveryResponse) -> Vec<&str> {
     response.resources.iter().map(|r| r.name.as_str()).collect()
 }
 
-/// Waits until `holds`, and says what was waited for if it never does.
+/// Waits until `holds` returns true. Panics with `what` on timeout.
 pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let waiting = async {
         while !holds() {

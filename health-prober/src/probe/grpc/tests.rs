@@ -24,7 +24,7 @@ const LONG: Duration = Duration::from_secs(20);
 
 fn ask(service: &str, tls: bool) -> Ask {
     let kind = CheckKind::Grpc { service: service.to_owned(), tls, host: Some("grpc.example".to_owned()) };
-    Ask::new(&kind, "127.0.0.1", 80).expect("a question")
+    Ask::new(&kind, "127.0.0.1", 80).expect("a valid request")
 }
 
 async fn listener() -> (TcpListener, SocketAddr) {
@@ -55,7 +55,7 @@ async fn serving_is_well_and_every_other_word_is_not() {
         assert_eq!(ended(ask(service, false), at, LONG).await, word, "{service}");
     }
     reporter.set_service_status("a.Ill", ServingStatus::Serving).await;
-    assert_eq!(ended(ask("a.Ill", false), at, LONG).await, Ended::Ok, "asked anew each time");
+    assert_eq!(ended(ask("a.Ill", false), at, LONG).await, Ended::Ok, "each probe makes a new request");
 }
 
 #[tokio::test]
@@ -83,7 +83,7 @@ impl Health for Silent {
 #[tokio::test]
 async fn no_answer_in_time_is_a_time_out_and_leaves_nothing_behind() {
     let limit = Duration::from_millis(200);
-    // One that accepts and says nothing, as a frozen process does.
+    // A server that accepts and stays silent, like a frozen process.
     let (frozen, at) = listener().await;
     let alive = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = alive();
@@ -95,7 +95,7 @@ async fn no_answer_in_time_is_a_time_out_and_leaves_nothing_behind() {
     };
     tokio::time::timeout(LONG, gone).await.expect("the connection's tasks have ended");
     drop(frozen);
-    // One that speaks HTTP/2 and never answers the question.
+    // A server that speaks HTTP/2 but never answers the check.
     let (listener, at) = listener().await;
     let server = Server::builder().add_service(HealthServer::new(Silent));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
@@ -121,7 +121,7 @@ async fn what_speaks_no_http2_fails() {
     assert_eq!(ended(ask("", true), at, LONG).await, Ended::Tls);
 }
 
-/// A server that is closed without an answer is not one that answers badly.
+/// Closing without an answer is a protocol error, not NOT_SERVING.
 #[tokio::test]
 async fn a_connection_that_is_closed_fails() {
     let (listener, at) = listener().await;

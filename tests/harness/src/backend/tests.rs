@@ -1,4 +1,4 @@
-//! Real backends on loopback: limits, refusals, modes.
+//! Tests backends on loopback: capacity limits, residency rejections and fault modes.
 
 use super::*;
 use crate::raw::read_lines;
@@ -44,11 +44,11 @@ async fn refuses_and_records_what_may_not_be_here() {
     let http = reqwest::Client::new();
     assert_eq!(get(&http, address, "/", "open", "a").await, 200);
     assert_eq!(get(&http, address, "/", "eu", "b").await, 421);
-    assert_eq!(get(&http, address, "/", "", "c").await, 421, "no class: only where all may be");
+    assert_eq!(get(&http, address, "/", "", "c").await, 421, "a request without a class is permitted only where every class is");
     order(&spec.control, "erring on").await.expect("order");
     assert_eq!(get(&http, address, "/", "open", "d").await, 503);
     let health = reqwest::get(format!("http://{address}/healthz")).await.expect("health").status().as_u16();
-    assert_eq!(health, 503, "erring answers 503 on everything");
+    assert_eq!(health, 503, "error mode returns 503 for health checks too");
     order(&spec.control, "erring off").await.expect("order");
     order(&spec.control, "health /elsewhere").await.expect("order");
     let health = reqwest::get(format!("http://{address}/healthz")).await.expect("health").status().as_u16();
@@ -68,7 +68,7 @@ async fn queues_above_its_workers_and_refuses_above_the_queue() {
     let dir = tempfile::tempdir().expect("dir");
     let spec = spec(dir.path(), 1);
     let address = up(&spec).await;
-    // One worker, 20 ms each, room for 25 in the queue: of 60 at once about half are answered.
+    // One worker, 20 ms per request and a queue of 25: about half of 60 concurrent requests succeed.
     let http = reqwest::Client::new();
     let one = |n: usize| {
         let http = &http;
@@ -110,5 +110,5 @@ async fn a_shallow_place_fails_data_and_not_its_health_path() {
         failed += u64::from(get(&http, address, "/", "open", &format!("gray-{n}")).await == 500);
         assert_eq!(health().await, 200);
     }
-    assert_eq!(failed, 12, "of a hundred");
+    assert_eq!(failed, 12, "failures per hundred requests");
 }

@@ -1,8 +1,7 @@
-//! `bench detection`: how soon all others see that a member was killed, and what that costs. Thirty-two of our probers and
-//! as many agents of serf stand in the same thirty-two namespaces, and the same relay loses the same share of both.
+//! `bench detection`: time until all members detect a killed one, and the overhead of gossip. 32 probers and 32 serf
+//! agents run in the same 32 namespaces, and one relay applies the same packet loss to both.
 //!
-//! Owns the trials, their counting and the rows. Refuses polled times: a member is seen down when the process that sees it
-//! writes its line, and lines are stamped as they arrive.
+//! Nothing is polled: the detection time is the arrival time of the observer's log line.
 
 mod cluster;
 mod plot;
@@ -20,29 +19,29 @@ use stand::{Kind, Stand, last};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Members of each cluster.
+/// Members per cluster.
 const N: usize = 32;
-/// Killed members of a trial: the first two are the seeds by which the others come back.
+/// The first members are never killed, because the others rejoin through them.
 const SEEDS: usize = 2;
-/// Longer than either takes by its own settings, many times over.
+/// Many times the detection time that either implementation is configured for.
 const SEEN_WITHIN: Duration = Duration::from_secs(90);
 const WHOLE_WITHIN: Duration = Duration::from_secs(120);
-/// A cost is measured for so long, after everything that was new has been said often enough.
+/// Duration of the overhead measurement, which starts once all updates have been fully gossiped.
 const COST_FOR: Duration = Duration::from_secs(60);
 const SETTLED: Duration = Duration::from_secs(20);
-/// Seed of the losses.
+/// Random seed for packet loss.
 const LOSSES: u64 = 7;
 /// IP and UDP headers of a datagram, in bytes.
 const HEADERS: f64 = 28.0;
 
-/// What one kill came to, in ms.
+/// Detection times for one kill, in ms.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Trial {
     first: f64,
     all: f64,
 }
 
-/// All trials at one loss.
+/// All samples at one loss rate.
 #[derive(Debug, Default)]
 struct Trials {
     loss_per_cent: u32,
@@ -50,7 +49,7 @@ struct Trials {
     serf: Vec<Trial>,
 }
 
-/// Runs, prints, writes. True where every row with a target met it.
+/// Runs the benchmark and reports its rows. Returns true if every target was met.
 pub(super) async fn bench(options: &BenchOptions) -> anyhow::Result<bool> {
     let timeline = Timeline::new(true);
     let targets = read_targets(&options.targets, "detection")?;
@@ -93,10 +92,10 @@ pub(super) async fn bench(options: &BenchOptions) -> anyhow::Result<bool> {
     let reports = with_reports(&stand).await?;
     let counts = stand.relay()?.counts();
     timeline.always(&format!(
-        "relay: {} packets, {} of them UDP, {} lost, {} for nobody, {} without room",
+        "relay: {} packets, {} UDP, {} lost, {} unroutable, {} dropped on overflow",
         counts.taken, counts.udp, counts.lost, counts.astray, counts.overflow
     ));
-    timeline.always(&format!("the host took {:.1} % of this machine's time meanwhile", stolen.per_cent()));
+    timeline.always(&format!("CPU steal time during the run: {:.1} %", stolen.per_cent()));
     let false_downs = (false_downs.0 + reports.false_downs, false_downs.1);
     let rows = judge(rows(&all, &swim, &reports, false_downs, &stand.peer), &targets);
     let bench = BenchJson { bench: "detection".to_owned(), machine, rows };
@@ -110,8 +109,8 @@ pub(super) async fn bench(options: &BenchOptions) -> anyhow::Result<bool> {
     Ok(bench.rows.iter().all(|r| r.met != Some(false)))
 }
 
-/// Kills one of ours, then one of serf's, and so on: both under the same conditions. While one cluster is watched the
-/// other takes its member back.
+/// Alternates between killing a prober and a serf agent, so both see the same conditions. While one cluster is
+/// measured, the other's member rejoins.
 async fn run(
     stand: &Stand,
     ours: &mut Cluster,
@@ -129,7 +128,7 @@ async fn run(
         let serf_saw = kill(stand, serf, ours, victim).await?;
         serf.again(stand, victim)?;
         timeline.always(&format!(
-            "{loss} % lost, trial {}: first · all saw it: ours {:.0} · {:.0} ms, serf {:.0} · {:.0} ms",
+            "{loss} % loss, sample {}: detected by first · all: Tidegate {:.0} · {:.0} ms, serf {:.0} · {:.0} ms",
             n + 1,
             ours_saw.first,
             ours_saw.all,
@@ -159,7 +158,7 @@ async fn kill(stand: &Stand, of: &mut Cluster, other: &mut Cluster, victim: usiz
     Ok(Trial { first: ms(seen.iter().min()), all: ms(seen.iter().max()) })
 }
 
-/// Until every living member of each has all other living ones.
+/// Waits until, in each cluster, every live member knows all other live members.
 async fn whole(stand: &Stand, clusters: &mut [&mut Cluster]) -> anyhow::Result<()> {
     let deadline = tokio::time::Instant::now() + WHOLE_WITHIN;
     while clusters.iter().any(|c| !c.whole()) {
@@ -170,7 +169,7 @@ async fn whole(stand: &Stand, clusters: &mut [&mut Cluster]) -> anyhow::Result<(
     Ok(())
 }
 
-/// The cost again, with a hundred targets that stay as they are.
+/// Measures the overhead again, with reports on 100 stable targets.
 async fn with_reports(stand: &Stand) -> anyhow::Result<Cost> {
     stand.relay()?.set_loss(500);
     let mut ours = Cluster::start(stand, Kind::OursReporting).await?;
@@ -193,7 +192,7 @@ fn rows(all: &[Trials], swim: &Cost, reports: &Cost, false_downs: (u64, u64), pe
             r
         };
         out.push(against("all_see_ms.p50", p50(&mine), &mine, p50(&theirs)));
-        // Of fewer than a hundred trials the slowest is the ninety-ninth.
+        // With fewer than 100 samples, p99 is the maximum.
         let most =
             |v: &[f64]| row(String::new(), v.to_vec(), "ms", None).p99.or(v.first().copied()).unwrap_or(f64::NAN);
         out.push(against("all_see_ms.p99", most(&mine), &mine, most(&theirs)));
@@ -214,7 +213,7 @@ fn rows(all: &[Trials], swim: &Cost, reports: &Cost, false_downs: (u64, u64), pe
     out.push(per_node("swim.payload_and_headers_bytes_per_s", swim.payload_rate(), "B/s"));
     out.push(per_node("swim.sealed_bytes_per_s", swim.sealed_rate(), "B/s"));
     out.push(per_node("swim.datagrams_per_s", swim.datagrams / swim.node_seconds, "/s"));
-    // On a machine whose host takes time away, a process seems to use more than it does: so does the peer.
+    // Steal time inflates apparent CPU use, for the peer as well.
     let mut cpu = per_node("swim.cpu_percent_of_a_core", swim.cpu_per_cent(), "%");
     let theirs = swim.peer_cpu_per_cent();
     (cpu.peer, cpu.peer_value, cpu.ratio) = (Some(peer.to_owned()), Some(theirs), Some(swim.cpu_per_cent() / theirs));

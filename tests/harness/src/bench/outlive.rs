@@ -1,7 +1,5 @@
-//! `bench outlive`: three servers and three members of an etcd, one of each in every provider. The cloud of the driving server
-//! dies in four ways; the driver dies alone; all are renewed; a thousand subscribers move to another server.
-//!
-//! Owns the plan of the runs and the rows.
+//! `bench outlive`: three servers and three etcd members, one of each per provider. Measures four kinds of outage of
+//! the leader's provider, a leader crash, a rolling upgrade, and 1,000 subscribers moving to another server.
 
 use super::{BenchOptions, Stage, per_cent, row, usual};
 use crate::cast::Options;
@@ -9,18 +7,19 @@ use crate::shape::{BenchRow, Measures, Servers, StoryRow};
 use crate::stories::{DEAD_CLOUD, DEAD_DRIVER, Fault, ROLLING_UPGRADE, WAYS, dead_cloud, dead_driver, rolling_upgrade};
 use crate::topology::ControlPlane;
 
-/// Subscribers beside the proxies.
+/// Number of synthetic subscribers in addition to the proxies.
 const SUBSCRIBERS: usize = 50;
-/// Subscribers that move.
+/// Number of subscribers that move.
 const MOVING: usize = 1_000;
 
-/// The part in which subscribers move.
+/// Name of the part in which subscribers move.
 const MOVE: &str = "move-of-1000";
 
-/// What can be asked for by itself.
+/// Parts that can be run alone.
 pub(crate) const PARTS: [&str; 4] = [DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE, MOVE];
 
-/// What dies in run `n` of the dead cloud: the ways in turn, each with the leader of the store in every other run.
+/// Failure mode for run `n` of the provider outage, and whether the etcd leader is in that provider. Modes rotate, and
+/// each includes the etcd leader every other time.
 fn death(ways: &[Fault], n: usize) -> (Fault, bool) {
     let (round, place) = (n / ways.len(), n % ways.len());
     (ways[place], (round + place).is_multiple_of(2))
@@ -50,7 +49,7 @@ pub(super) async fn measured(stage: &mut Stage, options: &BenchOptions) -> anyho
     }
     let both_ways = moves.iter().filter_map(|story| story.measures.servers.as_ref()?.moved_bytes).max();
     if let Some(bytes) = both_ways.filter(|bytes| *bytes > 1_000_000) {
-        let gated = "only what the servers send is gated (decision 0109)";
+        let gated = "the target only covers what the servers send";
         stage.timeline.always(&format!("{MOVE}: both directions together are over 1 MB, {bytes} bytes; {gated}"));
     }
     let mut out = rows_of(&rows, &moves);
@@ -81,7 +80,7 @@ fn rows_of(rows: &[StoryRow], moves: &[StoryRow]) -> Vec<BenchRow> {
     let count = |get: fn(&Servers) -> Option<u64>| {
         move |m: &Measures| m.servers.as_ref().and_then(get).and_then(|n| i64::try_from(n).ok())
     };
-    // All of them began at the server that is killed; else it was no move of a thousand.
+    // The run counts only if all subscribers started on the killed server.
     let all_moved = |m: &Measures| m.servers.clone().filter(|s| s.moved >= MOVING as u64);
     let changed = count(|s| Some(s.changed_resources));
     out.extend([
@@ -110,7 +109,7 @@ fn rows_of(rows: &[StoryRow], moves: &[StoryRow]) -> Vec<BenchRow> {
     out
 }
 
-/// The largest of all runs; a run that has none counts as endless.
+/// Maximum over all runs. A missing value counts as infinite.
 fn most(of: &str, what: &str, unit: &str, all: &[&Measures], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
     let samples = all.iter().map(|m| get(m).map_or(f64::from(u32::MAX), |v| v as f64)).collect();
     row(format!("{of}.{what}.max"), samples, unit, None)

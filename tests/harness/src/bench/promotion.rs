@@ -1,6 +1,7 @@
-//! `bench promotion`: what each fault of a database costs its writers, here and under Patroni, in turn on one etcd of three members.
+//! `bench promotion`: the impact of each database fault on writers, under Tidegate and under Patroni in turn, on one
+//! three-member etcd.
 //!
-//! Owns the plan of the runs and the rows. How each fault is made stands in [`rivals`].
+//! The faults are injected in [`rivals`].
 
 mod rivals;
 
@@ -12,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use rivals::{Hiccup, Outage, PEER_PATIENCE, Rivals, Side};
 use std::time::{Duration, Instant};
 
-/// What can be asked for by itself.
+/// Parts that can be run alone.
 pub(crate) const PARTS: [&str; 9] = [
     "machine-killed",
     "black-holed",
@@ -24,7 +25,7 @@ pub(crate) const PARTS: [&str; 9] = [
     "asynchronous",
     "gate",
 ];
-/// Each with the share of `--runs` that it gets: one in so many.
+/// Outages, each with the divisor applied to `--runs`.
 const OUTAGES: [(&str, Outage, u32); 5] = [
     ("machine-killed", Outage::MachineKilled, 1),
     ("black-holed", Outage::BlackHoled, 7),
@@ -32,13 +33,14 @@ const OUTAGES: [(&str, Outage, u32); 5] = [
     ("postgres-killed", Outage::PostgresKilled, 7),
     ("switchover", Outage::Switchover, 4),
 ];
-/// Where a lease is waited out Patroni has one run for so many of ours: each takes it three times as long.
+/// For faults that wait for a lease to expire, Patroni runs once per this many Tidegate runs, because it takes three
+/// times as long.
 const PEER_EVERY: u32 = 7;
 const PEER: &str = "Patroni 4.1.5";
 const SECOND: Duration = Duration::from_secs(1);
 
 pub(super) async fn measured(stage: &mut Stage, options: &BenchOptions) -> Result<Vec<BenchRow>> {
-    ensure!(options.runs > 0, "--runs: say 1 or more");
+    ensure!(options.runs > 0, "--runs must be at least 1");
     let wanted = |part: &str| options.parts.is_empty() || options.parts.iter().any(|p| p == part);
     let parts: String = options.parts.iter().map(|part| format!(" --part {part}")).collect();
     stage.timeline.always(&format!(
@@ -57,12 +59,12 @@ pub(super) async fn measured(stage: &mut Stage, options: &BenchOptions) -> Resul
     }
     if OUTAGES.iter().any(|(part, ..)| wanted(part)) || wanted("pauses") || wanted("store-dead") {
         let ground = Ground::apart()?;
-        ensure!(ground.can_cut() || !wanted("black-holed"), "`black-holed` needs root: name other parts by --part");
+        ensure!(ground.can_cut() || !wanted("black-holed"), "`black-holed` needs root: select other parts with --part");
         network = ground.network.name();
         let mut rivals = Rivals::start(ground).await?;
-        // What was measured until then is still shown.
+        // Still report the rows measured so far.
         if let Err(error) = bench.side_by_side(&mut rivals, wanted).await {
-            stage.timeline.always(&format!("{}the bench broke off: {error:#}", rivals.words()));
+            stage.timeline.always(&format!("{}benchmark aborted: {error:#}", rivals.words()));
             stage.held = false;
         }
     }
@@ -88,7 +90,7 @@ impl Bench<'_> {
                 self.sum(&format!("store-dead.{what}.failed_writes"), "writes", &[failed as f64]);
             }
         }
-        // Before the pauses: a statement in flight while a whole machine sleeps may commit late.
+        // Read before the pauses: a statement in flight while a whole instance is suspended may commit late.
         let late = rivals.late_commits;
         if wanted("pauses") {
             self.pauses(rivals).await?;
@@ -105,12 +107,12 @@ impl Bench<'_> {
     async fn outages(&mut self, rivals: &mut Rivals, part: &str, outage: Outage, runs: u32) -> Result<()> {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for run in 0..runs {
-            let ms = rivals.outage(Side::Tidegate, outage, run).await?.context("no write was taken any more")?;
+            let ms = rivals.outage(Side::Tidegate, outage, run).await?.context("writes never resumed")?;
             self.timeline.always(&format!("{part} {} of {runs}: {ms} ms", run + 1));
             ours.push(ms as f64);
             if run % PEER_EVERY == 0 || matches!(outage, Outage::PostgresKilled | Outage::Switchover) {
                 let ms = rivals.outage(Side::Patroni, outage, run).await?;
-                let never = || format!("no commit within {PEER_PATIENCE:?}, which counts as its time");
+                let never = || format!("no commit within {PEER_PATIENCE:?}; recording the timeout as its result");
                 self.timeline.always(&format!("{part}, {PEER}: {}", ms.map_or_else(never, |ms| format!("{ms} ms"))));
                 theirs.push(ms.map_or(PEER_PATIENCE.as_millis() as f64, |ms| ms as f64));
             }
@@ -144,7 +146,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// The standbys get nothing for a second before each kill, so that there is a loss to hold against the bound.
+    /// Replication is paused for a second before each kill, so that there is data loss to compare with the bound.
     async fn asynchronous(&mut self, cell: &mut Cell) -> Result<()> {
         let (mut lost, mut beyond, mut shares, mut signs) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for _ in 0..self.runs.div_ceil(7) {
@@ -160,7 +162,7 @@ impl Bench<'_> {
             load.first(|ack| ack.door != old).await?;
             cell.members[old].start()?;
             cell.steady().await?;
-            let promotion = cell.driver().await?.1.last_promotion.context("the server tells of no promotion")?;
+            let promotion = cell.driver().await?.1.last_promotion.context("the server reports no promotion")?;
             let evidence = Evidence::gather(cell, &load).await?;
             let (rows, bytes) = (evidence.lost().count(), cell.members[old].diverged("bytes of log") - before);
             self.timeline
@@ -177,7 +179,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// The two ways are asked in turn, so that whatever else the machine does hits both alike.
+    /// Alternates between direct and gated queries so that background load affects both equally.
     async fn gate(&mut self) -> Result<()> {
         const QUERIES: usize = 20_000;
         let cell = Cell::start(Ground::on_loopback()?, &Plan::default()).await?;
@@ -195,7 +197,7 @@ impl Bench<'_> {
             }
             anyhow::Ok(took.map(|mut took| median(&mut took)))
         };
-        // On one thread, so that the client wakes no other.
+        // Use one thread to avoid cross-thread wakeups in the client.
         let run = move || tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(ask);
         let [bare, gated] = tokio::task::spawn_blocking(run).await??;
         for (what, value) in [("bare_socket", bare), ("through_gate", gated), ("added", gated - bare)] {
@@ -219,7 +221,7 @@ fn against(row: BenchRow) -> BenchRow {
     BenchRow { peer: Some(PEER.to_owned()), ..row }
 }
 
-/// Sorts `samples`, of which there is one at least.
+/// Sorts `samples`, which must not be empty.
 fn median(samples: &mut [f64]) -> f64 {
     samples.sort_by(f64::total_cmp);
     samples[(samples.len() - 1) / 2]

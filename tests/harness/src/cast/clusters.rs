@@ -1,4 +1,4 @@
-//! Connects Kubernetes clusters to a cast: an agent for each, and a fake gateway for each workload.
+//! Connects Kubernetes clusters to a test deployment: one agent per cluster and one fake gateway per workload.
 
 use super::Cast;
 use crate::backend::BackendSpec;

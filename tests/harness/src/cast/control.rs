@@ -1,6 +1,5 @@
-//! The control plane of a cast: one server with a store of its own, or several on an etcd, and the probers.
-//!
-//! Owns their start in a good order and who is asked; refuses to say what they should decide.
+//! Starts and monitors a test deployment's control plane: the probers, and either one server with a local store or
+//! several on etcd.
 
 use super::Cast;
 use crate::clock::now_ns;
@@ -16,9 +15,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where servers keep everything in their etcd.
+/// The servers' key prefix in etcd.
 const PREFIX: &str = "/tidegate";
-/// Patience for a part of the control plane that has been started.
+/// Time allowed for a control plane component to start.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 impl Cast {
@@ -33,7 +32,7 @@ impl Cast {
             let mut recipe = programs::server(&self.paths, &self.secrets, at, place)?;
             recipe.args.extend_from_slice(flags);
             self.start(&recipe)?;
-            // The first one drives because it comes first.
+            // The first server becomes leader because it starts first.
             self.await_server(i).await?;
             let server = self.server.at(i);
             self.tasks.spawn(server.follow(Arc::clone(&self.feed)));
@@ -45,7 +44,7 @@ impl Cast {
         self.await_senses(timeline).await
     }
 
-    /// A member beside each server.
+    /// Starts one etcd member next to each server.
     async fn start_etcd(&mut self) -> anyhow::Result<()> {
         let ip = |at: IpAddr| if let IpAddr::V4(ip) = at { ip } else { Ipv4Addr::UNSPECIFIED };
         let places: Vec<_> = self.topology.servers.iter().map(|s| (s.place.clone(), ip(s.api.ip()))).collect();
@@ -58,7 +57,7 @@ impl Cast {
         Ok(())
     }
 
-    /// Until server `i` answers, and somebody drives.
+    /// Waits until server `i` responds and there is a leader.
     pub(crate) async fn await_server(&self, i: usize) -> anyhow::Result<()> {
         let (server, name) = (self.server.at(i), &self.topology.servers[i].name);
         let what = format!("the operator API of {name}");
@@ -69,12 +68,12 @@ impl Cast {
         asked.await.map_err(|e| anyhow::anyhow!("{e}\n{}", self.last_words(name)))
     }
 
-    /// Until every server hears all probers and serves what the driver has committed.
+    /// Waits until every server receives reports from all probers and serves the leader's committed plan.
     async fn await_senses(&self, timeline: &Timeline) -> anyhow::Result<()> {
         let mut plans = Vec::new();
         for (i, at) in self.topology.servers.iter().enumerate() {
             let server = self.server.at(i);
-            let all = until("all probers heard and a plan committed", Duration::from_secs(60), || async {
+            let all = until("all probers reporting and a plan committed", Duration::from_secs(60), || async {
                 let s = server.status().await.ok()?;
                 let heard = s.vantages_eligible == s.vantages_configured && s.vantages_configured > 0;
                 (heard && s.generation > 0 && s.unwell.is_empty()).then_some(s)
@@ -89,18 +88,18 @@ impl Cast {
         }
         let Some(status) = plans.pop() else { return Ok(()) };
         let (n, generation) = (status.vantages_eligible, status.generation);
-        timeline.say(Icon::Seen, &format!("{n} probers vote, plan {generation} is committed"));
+        timeline.say(Icon::Seen, &format!("{n} probers are voting, plan {generation} is committed"));
         if let Some(driver) = status.driver.filter(|_| self.topology.servers.len() > 1) {
             timeline.say(
                 Icon::Note,
-                &format!("{} servers on an etcd; {} drives", self.topology.servers.len(), driver.name),
+                &format!("{} servers share an etcd; {} is the leader", self.topology.servers.len(), driver.name),
             );
         }
         Ok(())
     }
 
-    /// What servers and store answer in a provider that errs: a reset to every packet of theirs, whoever opened the connection.
-    /// A server outside all clouds is in none.
+    /// Resets all server and etcd connections in a provider that returns errors, in both directions. A server outside
+    /// all providers is unaffected.
     pub(crate) fn refuse_control(&self, provider: &str, on: bool) -> anyhow::Result<()> {
         let Ok(i) = self.server_in(provider) else { return Ok(()) };
         let at = &self.topology.servers[i];
@@ -114,17 +113,17 @@ impl Cast {
     /// Index of the server in a provider.
     pub(crate) fn server_in(&self, provider: &str) -> anyhow::Result<usize> {
         let found = self.topology.servers.iter().position(|s| stands_at(&s.place, provider));
-        found.ok_or_else(|| anyhow::anyhow!("no server stands in {provider}"))
+        found.ok_or_else(|| anyhow::anyhow!("no server runs in {provider}"))
     }
 
-    /// Which server drives, by the word of the one that is asked.
+    /// Index of the leader, according to the server currently queried.
     pub(crate) async fn driver(&self) -> anyhow::Result<usize> {
         let Some(driver) = self.server.status().await?.driver else { return Ok(0) };
         let found = self.topology.servers.iter().position(|s| s.name == driver.name);
-        found.ok_or_else(|| anyhow::anyhow!("nobody drives"))
+        found.ok_or_else(|| anyhow::anyhow!("there is no leader"))
     }
 
-    /// From now on a server is asked that stands in none of `dead` and is none of `killed`.
+    /// Directs further queries to a server that is neither located in `dead` nor listed in `killed`.
     pub(crate) fn ask_the_living(&self, dead: &[String], killed: &[String]) {
         let lives = |place: &str, name: &String| !dead.iter().any(|d| stands_at(place, d)) && !killed.contains(name);
         if let Some(i) = self.topology.servers.iter().position(|s| lives(&s.place, &s.name)) {
@@ -133,10 +132,10 @@ impl Cast {
     }
 
     fn store(&self) -> anyhow::Result<&Etcd> {
-        self.etcd.as_ref().ok_or_else(|| anyhow::anyhow!("this cast has no etcd"))
+        self.etcd.as_ref().ok_or_else(|| anyhow::anyhow!("this deployment has no etcd"))
     }
 
-    /// Makes the member of the etcd lead that stands beside server `i`. Its place is written down and answered.
+    /// Moves etcd leadership to the member next to server `i`. Records and returns its location.
     pub(crate) async fn let_store_lead(&self, i: usize) -> anyhow::Result<String> {
         self.store()?.let_lead(i).await?;
         let place = self.topology.servers[i].place.clone();
@@ -144,22 +143,22 @@ impl Cast {
         Ok(place)
     }
 
-    /// The server beside which the leader stands.
+    /// Index of the server next to the etcd leader.
     pub(crate) async fn store_leader(&self) -> anyhow::Result<usize> {
         self.store()?.leader().await
     }
 
-    /// Names of the members' processes, in the order of the servers.
+    /// Process names of the etcd members, in server order.
     pub(crate) fn store_members(&self) -> Vec<String> {
         self.etcd.iter().flat_map(Etcd::recipes).map(|r| r.name).collect()
     }
 
-    /// Until all members of the etcd have one leader, and all servers hear all probers and serve one generation under one
-    /// driver. Its name.
+    /// Waits until etcd agrees on a leader and all servers see all probers and agree on generation and leader. Returns
+    /// the leader's name.
     pub(crate) async fn control_whole(&self, bound: Duration) -> anyhow::Result<String> {
-        until("the etcd is whole", bound, || self.store_agrees()).await?;
+        until("etcd is healthy", bound, || self.store_agrees()).await?;
         let servers: Vec<_> = (0..self.topology.servers.len()).map(|i| self.server.at(i)).collect();
-        let whole = until("all servers are whole", bound, || async {
+        let whole = until("all servers are healthy", bound, || async {
             let all = futures::future::join_all(servers.iter().map(|server| server.status())).await;
             let all: Vec<_> = all.into_iter().map(|s| s.ok()).collect::<Option<_>>()?;
             let hears = all.iter().all(|s| s.vantages_eligible == s.vantages_configured && s.store == "ok");

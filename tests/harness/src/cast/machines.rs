@@ -1,4 +1,4 @@
-//! Spot machines: each a backend and a watcher of its own, which die together.
+//! Spot instances, each with its own backend and notice watcher, which are killed together.
 
 use super::Cast;
 use crate::backend::BackendSpec;
@@ -28,7 +28,7 @@ impl Cast {
         self.topology.regions.iter().filter(|r| r.name == region).flat_map(|r| r.endpoints.keys().cloned()).collect()
     }
 
-    /// Returns when each has heard its `metadata` service.
+    /// Starts the watchers and waits until each has reached its `metadata` service.
     pub(crate) async fn start_watchers(
         &mut self,
         region: &str,

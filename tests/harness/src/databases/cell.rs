@@ -1,4 +1,4 @@
-//! One replicated database with all that it needs: members, etcd, servers, and the fleet around it.
+//! A replicated test database with its members, etcd, servers and surrounding fleet.
 
 use super::fleet::{self, EUROPE, Fleet, Region};
 use super::load::{Load, SCHEMA, app};
@@ -18,20 +18,20 @@ use tokio_postgres::Client;
 
 const PREFIX: &str = "/tidegate";
 
-/// What a cell consists of. By default: three members in Europe, synchronous, one member of etcd and one server.
+/// Layout of a test database. The default is three synchronous members in Europe, one etcd member and one server.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// A member in each, three at most. The first begins as the primary.
+    /// One member per region, at most three. The first starts as the primary.
     pub regions: Vec<Region>,
-    /// Standbys that hold a write before it is acknowledged; 0: asynchronous.
+    /// Number of standbys that must have a write before it is acknowledged. 0 means asynchronous.
     pub writes_wait_for: u8,
     /// The database's `lagMax`.
     pub lag_max: Option<&'static str>,
-    /// Members of etcd, three at most.
+    /// Number of etcd members, at most three.
     pub store_members: usize,
-    /// Servers.
+    /// Number of servers.
     pub servers: usize,
-    /// The TCP routes that the database's file declares.
+    /// TCP routes declared in the database's configuration.
     pub routes: Option<Routes>,
 }
 
@@ -41,7 +41,7 @@ impl Default for Plan {
     }
 }
 
-/// The database `payroll`, with a role `app` and a table `written`. Everything ends when it is dropped.
+/// The database `payroll`, with a role `app` and a table `written`. Dropping it stops all its processes.
 ///
 /// ```no_run
 /// # use tidegate_harness::databases::{Cell, Ground, Plan};
@@ -57,15 +57,15 @@ impl Default for Plan {
 pub struct Cell {
     /// `pg-a`, `pg-b` and `pg-c`.
     pub members: Vec<Member>,
-    /// One of them drives.
+    /// One of these is the failover coordinator.
     pub servers: Vec<Server>,
-    /// The etcd that all share. Each agent asks the member of its own number first.
+    /// The shared etcd. Each agent tries the member with its own index first.
     pub store: Etcd,
     /// Endpoints and probers.
     pub fleet: Fleet,
     pub(super) api: server_api::Server,
     secrets: Secrets,
-    /// Where it all runs.
+    /// Hosts and working directory.
     pub ground: Arc<Ground>,
 }
 
@@ -76,10 +76,10 @@ impl Cell {
         bin().is_some() && on_path("etcd").is_some()
     }
 
-    /// Makes the database, starts everything, and waits until it is [steady](Self::steady).
+    /// Creates the database, starts everything, and waits until it is [steady](Self::steady).
     ///
     /// # Errors
-    /// With the parts' last words, when one does not come up.
+    /// Returns the log tails if a component fails to start.
     pub async fn start(ground: Arc<Ground>, plan: &Plan) -> Result<Self> {
         let mut cell = Self::undriven(ground, plan, "payroll/eu").await?;
         cell.fleet = Fleet::start(&cell.ground, &cell.servers, &cell.secrets)?;
@@ -88,7 +88,7 @@ impl Cell {
         Ok(cell)
     }
 
-    /// The members and their etcd alone, with data of `class`: no server is started, and no fleet.
+    /// Starts only the members and their etcd, with data of `class`. No server or fleet is started.
     pub(crate) async fn undriven(ground: Arc<Ground>, plan: &Plan, class: &str) -> Result<Self> {
         let store = ground.etcd(plan.store_members).await?;
         let place = |i: usize| store.place_beside(i % plan.store_members, PREFIX);
@@ -106,7 +106,7 @@ impl Cell {
         let first = members.first().context("a database needs a member")?;
         init(&first.data()).await?;
         alone(&first.data(), &format!("create role tidegate_standby superuser replication login; {SCHEMA}")).await?;
-        // Unix time, which the evidence is read by.
+        // The evidence parser expects Unix timestamps.
         alone(&first.data(), "alter system set log_line_prefix = '%n '").await?;
         first.found().await?;
         members.iter_mut().try_for_each(Member::start)?;
@@ -114,7 +114,7 @@ impl Cell {
         Ok(Self { members, servers, store, fleet: Fleet::none(&ground)?, api, secrets, ground })
     }
 
-    /// With these the server of another fleet takes the place of the first one here.
+    /// Flags that let another deployment's server replace the first server here.
     pub(crate) fn driving_flags(&self) -> Vec<String> {
         let own = vec![
             format!("--store={}", self.servers[0].store),
@@ -123,16 +123,16 @@ impl Cell {
         [own, self.servers[0].driving_flags()].concat()
     }
 
-    /// That server is asked from now on. Waits until the database is steady.
+    /// Directs further queries to `api` and waits until the database is steady.
     pub(crate) async fn driven_by(&mut self, api: server_api::Server) -> Result<()> {
         self.api = api;
         self.steady().await.map(drop).with_context(|| self.words())
     }
 
-    /// Runs `tidegate` with an admin's token, and gives its standard output.
+    /// Runs `tidegate` with an admin token and returns its standard output.
     ///
     /// # Errors
-    /// With its exit status and all that it printed, when it fails.
+    /// If the command fails, returns its exit status and all its output.
     pub async fn tidegate(&self, args: &[&str]) -> Result<String> {
         let apis: Vec<String> = self.servers.iter().map(|server| format!("http://{}", server.api)).collect();
         let mut command = Command::new(self.ground.program("tidegate")?);
@@ -140,19 +140,19 @@ impl Cell {
         output(command.args(args).arg("--insecure-plaintext")).await
     }
 
-    /// The number of the server that drives, and what it says of the database.
+    /// Returns the coordinator's index and its view of the database.
     ///
     /// # Errors
-    /// When none drives.
+    /// If there is no coordinator.
     pub async fn driver(&self) -> Result<(usize, DatabaseLine)> {
         let ask = |i| Box::pin(async move { anyhow::Ok((i, self.api.at(i).database(DATABASE).await?)) });
         Ok(select_ok((0..self.servers.len()).map(ask)).await?.0)
     }
 
-    /// The database as `GET /v1/databases` has it, once `holds` is true of it.
+    /// Polls `GET /v1/databases` until the database satisfies `holds`.
     ///
     /// # Errors
-    /// Names `what` and how the database is, when that does not come in time.
+    /// On timeout, returns `what` and the last state.
     pub async fn wait_for(&self, what: &str, holds: impl Fn(&DatabaseLine) -> bool) -> Result<DatabaseLine> {
         until(what, PATIENCE, || async {
             let (_, line) = self.driver().await?;
@@ -162,10 +162,11 @@ impl Cell {
         .await
     }
 
-    /// Waits until a primary takes writes, and all others stream from it and could follow it. Gives the primary's number.
+    /// Waits until the primary accepts writes and all other members are streaming and promotable. Returns the primary's
+    /// index.
     ///
     /// # Errors
-    /// Says how the database is, when that does not come in time.
+    /// On timeout, returns the last state.
     pub async fn steady(&self) -> Result<usize> {
         until("the database is steady", PATIENCE, || async {
             let (_, line) = self.driver().await?;
@@ -176,28 +177,28 @@ impl Cell {
             let primary = primary.context("no primary")?;
             let streaming = "select 1 from pg_stat_replication where state = 'streaming'";
             let standbys = self.members[primary].superuser().await?.query(streaming, &[]).await?.len();
-            ensure!(standbys + 1 == self.members.len(), "{standbys} standbys stream: {line:?}");
+            ensure!(standbys + 1 == self.members.len(), "{standbys} standbys are streaming: {line:?}");
             app(self.members[primary].writer).await?;
             Ok(primary)
         })
         .await
     }
 
-    /// A session of `app` at the writers' door of whoever is primary.
+    /// Connects as `app` to the current primary's writer port.
     ///
     /// # Errors
-    /// When no member lets writers in.
+    /// If no member accepts writers.
     pub async fn writer(&self) -> Result<Client> {
         Ok(select_ok(self.members.iter().map(|member| Box::pin(app(member.writer)))).await?.0)
     }
 
-    /// Begins to write at every member's door.
+    /// Starts a write load on every member's writer port.
     #[must_use]
     pub fn load(&self) -> Load {
         Load::start(self.members.iter().map(|member| member.writer))
     }
 
-    /// The end of each part's log, for whoever asks why.
+    /// The tail of each component's log, for diagnostics.
     #[must_use]
     pub fn words(&self) -> String {
         let members = self.members.iter().flat_map(|m| ["guard", "agent"].map(|part| format!("{} {part}", m.name)));

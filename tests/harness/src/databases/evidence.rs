@@ -1,6 +1,7 @@
-//! What clients, gates and PostgreSQL say of one run, laid side by side. The server's own word is not asked for.
+//! Cross-checks client acknowledgements with gate and PostgreSQL logs for one run, without relying on the server's own
+//! reports.
 //!
-//! All times are ns since boot: every part runs on this machine.
+//! All times are ns since boot, since every component runs on this host.
 
 use super::load::kept;
 use super::{Ack, Cell, Load};
@@ -10,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What the guard may take to stop PostgreSQL after a lease.
+/// Time allowed for the watchdog to stop PostgreSQL after a lease expires.
 const GUARD_NS: u64 = 500_000_000;
-/// PostgreSQL's log cuts its times to this.
+/// Timestamp resolution of PostgreSQL's log.
 const MILLISECOND: u64 = 1_000_000;
 
-/// A time in which one gate let writers in.
+/// An interval during which one gate admitted writers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
     door: usize,
@@ -24,26 +25,26 @@ pub(crate) struct Span {
     to_ns: u64,
 }
 
-/// The raw facts of a run.
+/// Raw observations from a run.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Evidence {
-    /// What clients were told.
+    /// Commits acknowledged to clients.
     pub acks: Vec<Ack>,
-    /// The rows that the primary had at the end.
+    /// Rows on the primary at the end of the run.
     kept: BTreeSet<i64>,
-    /// By the agents' logs, in the order of their beginning.
+    /// Open intervals from the agents' logs, sorted by start time.
     spans: Vec<Span>,
-    /// Member and time of each commit of the role `app`, by PostgreSQL's logs.
+    /// Member and time of each commit by the role `app`, from PostgreSQL's logs.
     commits: Vec<(usize, u64)>,
-    /// When the machine booted, in ns since 1970.
+    /// Boot time of the host, in Unix ns.
     boot_ns: u64,
 }
 
 impl Evidence {
-    /// Reads the table and the logs. No agent may be paused: it has not logged the end of its lease yet.
+    /// Reads the table and the logs. No agent may be paused, because it would not have logged its lease expiry yet.
     ///
     /// # Errors
-    /// When no member serves, or a gate's line cannot be read.
+    /// If no member is serving, or a gate log line cannot be parsed.
     pub async fn gather(cell: &Cell, load: &Load) -> Result<Self> {
         let boot_ns = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos() as u64 - now_ns();
         let acks = load.acks();
@@ -62,7 +63,8 @@ impl Evidence {
         self.acks.iter().filter(|ack| !self.kept.contains(&ack.id))
     }
 
-    /// How many of these were promised to be kept: those acknowledged before `safe_until_ms` (since 1970), or all without it.
+    /// Counts lost rows that were guaranteed durable: those acknowledged before `safe_until_ms` (Unix time), or all if
+    /// it is `None`.
     #[must_use]
     pub fn lost_beyond(&self, safe_until_ms: Option<i64>) -> usize {
         let safe =
@@ -70,7 +72,7 @@ impl Evidence {
         self.lost().filter(safe).count()
     }
 
-    /// Each sign that there were two primaries, in a sentence.
+    /// Describes each sign that two primaries existed at once.
     #[must_use]
     pub fn split_brain(&self) -> Vec<String> {
         let mut found = Vec::new();
@@ -88,7 +90,8 @@ impl Evidence {
         found
     }
 
-    /// Commits after a member's lease, and after the time that its guard has. None: PostgreSQL logged no commit at all.
+    /// Counts commits made after a member's lease and the watchdog's allowance had expired. `None` if PostgreSQL logged
+    /// no commits.
     #[must_use]
     pub fn late_commits(&self) -> Option<usize> {
         let covers = |s: &Span, (door, at): (usize, u64)| {
@@ -99,7 +102,7 @@ impl Evidence {
     }
 }
 
-/// A gate also closes when its agent is killed.
+/// Parses a gate's open intervals. Killing the agent also closes the gate.
 fn spans(door: usize, log: &str, killed_ns: &[u64]) -> Result<Vec<Span>> {
     let mut all: Vec<Span> = Vec::new();
     for line in log.lines() {
@@ -112,13 +115,13 @@ fn spans(door: usize, log: &str, killed_ns: &[u64]) -> Result<Vec<Span>> {
             let to_ns = killed_ns.iter().copied().find(|at| *at >= from_ns).unwrap_or(u64::MAX);
             all.push(Span { door, epoch: field("epoch=")?, from_ns, to_ns });
         } else if line.contains("the gate closes") {
-            all.last_mut().context("a gate closes that never opened")?.to_ns = field("boottime_ns=")?;
+            all.last_mut().context("a gate closed without having opened")?.to_ns = field("boottime_ns=")?;
         }
     }
     Ok(all)
 }
 
-/// In ns since 1970, by `log_line_prefix = '%n '`.
+/// Commit times in Unix ns, as written by `log_line_prefix = '%n '`.
 fn commits(log: &str) -> impl Iterator<Item = u64> {
     let done = log.lines().filter(|line| line.contains("duration:") && line.contains("insert into written"));
     done.filter_map(|line| line.split(' ').next()?.replace('.', "").parse::<u64>().ok()?.checked_mul(MILLISECOND))
@@ -156,7 +159,7 @@ mod tests {
         assert!(found(|e| e.spans[0].to_ns = 8 * SECOND + 1).contains("open at once"));
         assert!(found(|e| e.spans[1].epoch = 1).contains("used epoch"));
         assert!(found(|e| e.acks[1].door = 0).contains("closed gate"));
-        assert!(found(|e| e.spans.clear()).contains("closed gate"), "logs that say nothing prove nothing");
+        assert!(found(|e| e.spans.clear()).contains("closed gate"), "empty logs must not pass the check");
     }
 
     #[test]

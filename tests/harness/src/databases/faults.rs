@@ -1,4 +1,5 @@
-//! Faults that take more than a signal: a disk that stands still, standbys that fall behind, a job behind the gate, a lost store.
+//! Faults that need more than a signal: a stalled disk, lagging standbys, a local job that bypasses the gate, and a
+//! lost store.
 
 use super::postgres::{connect, processes};
 use super::{Cell, Ground, Host, Member, PATIENCE, Part, Running, output, until};
@@ -11,10 +12,11 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio_postgres::Config;
 
-/// No fsync of the PostgreSQL in `data` returns until the result is dropped. It still takes connections and answers reads.
+/// Blocks every fsync of the PostgreSQL in `data` until the result is dropped. It still accepts connections and serves
+/// reads.
 ///
 /// # Errors
-/// When `strace` is missing or may not attach.
+/// If `strace` is missing or not permitted to attach.
 pub async fn stall_fsync(ground: &Ground, data: &Path) -> Result<Running> {
     let pids = processes(data);
     let args = ["-fqq", "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"].map(str::to_owned);
@@ -27,10 +29,11 @@ pub async fn stall_fsync(ground: &Ground, data: &Path) -> Result<Running> {
 }
 
 impl Member {
-    /// Pauses this primary's walsenders for `standbys`, and lets no standby log in anew. Only this member's log holds that ban.
+    /// Pauses this primary's walsenders for `standbys` and blocks new standby logins. The block exists only in this
+    /// member's WAL.
     ///
     /// # Errors
-    /// When one of them does not stream.
+    /// If one of the standbys is not streaming.
     pub async fn starve(&self, standbys: &[&str]) -> Result<()> {
         self.pause_walsenders(standbys).await?;
         Ok(self
@@ -40,10 +43,10 @@ impl Member {
             .await?)
     }
 
-    /// Pauses this primary's walsenders for `standbys`, which get new ones when they have heard nothing for 5 s.
+    /// Pauses this primary's walsenders for `standbys`. They reconnect after 5 s of silence.
     ///
     /// # Errors
-    /// When one of them does not stream.
+    /// If one of the standbys is not streaming.
     pub async fn pause_walsenders(&self, standbys: &[&str]) -> Result<()> {
         let client = self.superuser().await?;
         for name in standbys {
@@ -51,7 +54,7 @@ impl Member {
                 .query_one("select pid from pg_stat_replication where application_name = $1", &[name])
                 .await?
                 .get(0);
-            // Only while it waits: else it might hold a lock that commits need.
+            // Pause it only while idle; otherwise it might hold a lock that commits need.
             until("the walsender is paused while it waits", PATIENCE, || async {
                 kill(Pid::from_raw(pid), Signal::SIGSTOP)?;
                 let waits = "select 1 from pg_stat_get_activity($1) where wait_event = 'WalSenderMain'";
@@ -67,11 +70,11 @@ impl Member {
         Ok(())
     }
 
-    /// Commits rows with negative ids behind the gate, as a job on the machine itself would, and waits for no standby. Only the end
-    /// of PostgreSQL stops it, or dropping the result.
+    /// Commits rows with negative ids, bypassing the gate as a local job would and without waiting for standbys. Runs
+    /// until PostgreSQL stops or the result is dropped.
     ///
     /// # Errors
-    /// When PostgreSQL does not serve.
+    /// If PostgreSQL is not serving.
     pub async fn local_job(&self) -> Result<JoinSet<()>> {
         let client = connect(Config::new().host_path(self.file("run")).user("app").dbname("postgres")).await?;
         client.batch_execute("set synchronous_commit = local").await?;
@@ -82,7 +85,7 @@ impl Member {
         }]))
     }
 
-    /// The number after `key` (`rows`, `bytes of log`), summed over its agent's divergence reports.
+    /// Sums the value of `key` (`rows`, `bytes of log`) over the agent's divergence reports.
     #[must_use]
     pub fn diverged(&self, key: &str) -> u64 {
         let folders = std::fs::read_dir(self.file("state/diverged")).into_iter().flatten().flatten();
@@ -92,25 +95,25 @@ impl Member {
 }
 
 impl Cell {
-    /// Starts these members of etcd again, and waits until all have one leader.
+    /// Restarts these etcd members and waits until all agree on a leader.
     ///
     /// # Errors
-    /// When they do not agree in time.
+    /// On timeout.
     pub async fn restart_store(&mut self, members: &[usize]) -> Result<()> {
         members.iter().try_for_each(|i| self.store.start_on(&self.ground.network, *i))?;
         self.store_is_whole().await
     }
 
     pub(crate) async fn store_is_whole(&self) -> Result<()> {
-        until("etcd is whole", PATIENCE, || async { self.store.agrees().await.then_some(()).context("not yet") }).await
+        until("etcd is healthy", PATIENCE, || async { self.store.agrees().await.then_some(()).context("not yet") }).await
     }
 
-    /// Kills servers and agents, and restores `backup` under a new prefix, which they use from their next start on.
+    /// Kills the servers and agents, and restores `backup` under a new prefix that they use from their next start.
     ///
     /// # Errors
-    /// When the restore fails.
+    /// If the restore fails.
     pub async fn restore_store(&mut self, backup: &Path) -> Result<()> {
-        ensure!(backup.is_file(), "{} is no file: `tidegate store backup FILE` writes one", backup.display());
+        ensure!(backup.is_file(), "{} is not a file: create one with `tidegate store backup FILE`", backup.display());
         let place = self.store.place(&format!("/restored-{}", crate::random_hex(4)));
         for server in &mut self.servers {
             server.kill().await;

@@ -1,4 +1,4 @@
-//! The fleet in whose regions the members stand: its files, an endpoint in each region, and the probers that see these.
+//! The fleet that hosts the members: its configuration, one endpoint per region, and the probers that check them.
 
 use super::ground::{Ground, Host, flags};
 use super::postgres::give;
@@ -18,28 +18,28 @@ pub struct Region {
     pub jurisdiction: &'static str,
 }
 
-/// A permitted region in each of three clouds.
+/// One permitted region in each of three providers.
 pub const EUROPE: [Region; 3] = [
     Region { name: "aws/eu-central-1", jurisdiction: "DE" },
     Region { name: "azure/westeurope", jurisdiction: "NL" },
     Region { name: "gcp/europe-west3", jurisdiction: "DE" },
 ];
-/// A region where the data may not be.
+/// A region that the data's residency rules forbid.
 pub const FORBIDDEN: Region = Region { name: "azure/eastus", jurisdiction: "US" };
 const OUTSIDE: &str = "outside/lab";
 
-/// What runs of the fleet.
+/// The fleet's running processes.
 #[derive(Debug)]
 pub struct Fleet {
-    /// Where an edge of the group `edge-de` takes requests.
+    /// Listen address for edges of the group `edge-de`.
     pub listener: SocketAddr,
-    /// One for each of [`EUROPE`], then that of [`FORBIDDEN`]. A region is down once its endpoint is killed.
+    /// One per region of [`EUROPE`], then one for [`FORBIDDEN`]. Killing an endpoint takes its region down.
     pub endpoints: Vec<Running>,
     _probers_and_references: Vec<Running>,
 }
 
 impl Fleet {
-    /// Nothing of it runs.
+    /// A fleet with no processes.
     pub(super) fn none(ground: &Ground) -> Result<Self> {
         Ok(Self {
             listener: ground.address(Host::Control)?,
@@ -48,7 +48,7 @@ impl Fleet {
         })
     }
 
-    /// Writes the folder `fleet` and starts all that it names.
+    /// Writes the `fleet` directory and starts every process it describes.
     pub(super) fn start(ground: &Ground, servers: &[Server], secrets: &Secrets) -> Result<Self> {
         let stage = ground.program("tidegate-stage")?;
         let listen = |host| {
@@ -91,7 +91,7 @@ impl Fleet {
     }
 }
 
-/// The file that all members share. Servers read all YAML files beside it.
+/// The configuration file shared by all members. Servers read all YAML files in its directory.
 pub(super) fn database_file(ground: &Ground) -> PathBuf {
     ground.paths.file(&format!("{DATABASE}.yaml"))
 }
@@ -130,7 +130,7 @@ fn places() -> String {
         + &document("Region", OUTSIDE, "{ jurisdiction: DE, area: europe, vantageOnly: true }")
 }
 
-/// Up to its endpoints.
+/// The Service document, without the entries of its endpoint list.
 fn service(listener: SocketAddr) -> String {
     format!(
         "apiVersion: tidegate/v1

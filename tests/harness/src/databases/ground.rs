@@ -1,6 +1,5 @@
-//! Where the parts of a database run: a folder, and a host for each part with an address of its own.
-//!
-//! Owns addresses, ports and the user that PostgreSQL runs as. Refuses to know what the parts do.
+//! Testbed for database components: a working directory and one host address per component. Also allocates ports and
+//! runs processes as the PostgreSQL user.
 
 use super::postgres::{give, processes, signal_all, unprivileged};
 use crate::etcd::Etcd;
@@ -17,31 +16,31 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-/// Below the range from which Linux picks ports by itself: no connection takes one between its choice and its use, or while its
-/// program is restarted.
+/// Below Linux's ephemeral range, so that no outgoing connection takes a port before it is bound or while its process
+/// restarts.
 const PORTS: std::ops::Range<u16> = 20_000..21_000;
-/// Hosts of each numbered kind.
+/// Number of hosts of each indexed kind.
 const HOSTS: usize = 3;
 
-/// A machine with an address of its own. Numbers are 0 to 2.
+/// A host with its own address. Indexes range from 0 to 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Host {
-    /// Of a member of the database.
+    /// A database member.
     Member(usize),
-    /// Of a member of etcd.
+    /// An etcd member.
     Store(usize),
-    /// Of a member of a Patroni cluster.
+    /// A Patroni node.
     Patroni(usize),
-    /// Of servers and probers.
+    /// Servers and probers.
     Control,
-    /// By which probers know that they are connected.
+    /// Reference hosts, which probers use to check their own connectivity.
     Reference,
-    /// Of the endpoints by which probers judge the regions.
+    /// Service endpoints, which determine the health of the regions.
     Service,
 }
 
 impl Host {
-    /// Its namespace, and the last number of its address.
+    /// The host's namespace and the last octet of its address.
     pub(super) fn site(self) -> (String, u8) {
         match self {
             Self::Member(i) => (format!("member-{i}"), 10 + i as u8),
@@ -54,7 +53,7 @@ impl Host {
     }
 }
 
-/// A folder and a range of addresses that no other run has. All that was started on it ends when it is dropped.
+/// A directory and an address range exclusive to one run. Dropping it stops every process started on it.
 #[derive(Debug)]
 pub struct Ground {
     pub(crate) network: Network,
@@ -65,15 +64,15 @@ pub struct Ground {
 }
 
 impl Ground {
-    /// With loopback addresses.
+    /// Creates a testbed on loopback addresses.
     ///
     /// # Errors
-    /// When no folder or no range of addresses is left.
+    /// If no directory or address range is available.
     pub fn on_loopback() -> Result<Arc<Self>> {
         Self::open(Joined::Loopback)
     }
 
-    /// With a network namespace for each host, where the machine allows that: see [`Self::can_cut`].
+    /// Creates a testbed with one network namespace per host, if the system allows it. See [`Self::can_cut`].
     ///
     /// # Errors
     /// As [`Self::on_loopback`].
@@ -91,42 +90,44 @@ impl Ground {
         for (site, lasts) in &sites {
             network.give(site, lasts)?;
         }
-        // Not TMPDIR, which may be closed to PostgreSQL's user, or too long for the name of a socket.
+        // Avoid TMPDIR, which may be inaccessible to the PostgreSQL user or too long for a socket path.
         let folder = tempfile::Builder::new().prefix("tidegate-").tempdir_in("/tmp")?;
         give(folder.path())?;
         std::fs::create_dir(folder.path().join("logs"))?;
         let own = std::env::current_exe()?;
-        // Tests lie one folder below the programs.
-        let bin = own.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).context("this program has no folder")?;
+        // Test binaries are one directory below the programs.
+        let bin = own.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).context("cannot determine the executable's directory")?;
         let paths = Paths { work: folder.path().canonicalize()?, bin: bin.to_owned() };
         Ok(Arc::new(Self { network, paths, slot, next_port: AtomicU16::new(PORTS.start), _folder: folder }))
     }
 
-    /// Its folder, which PostgreSQL's user can write to.
+    /// The working directory, writable by the PostgreSQL user.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.paths.work
     }
 
-    /// A built program of the workspace, or one on PATH.
+    /// Finds a built workspace program, or one on PATH.
     ///
     /// # Errors
-    /// When it is not built.
+    /// If it is not built.
     pub fn program(&self, name: &str) -> Result<PathBuf> {
         self.paths.program(name)
     }
 
-    /// The same at a path where PostgreSQL's user can run it: the clone may lie in a folder that is closed to that user.
+    /// Like [`Self::program`], but at a path the PostgreSQL user can execute. The checkout may be inaccessible to that
+    /// user.
     ///
     /// # Errors
-    /// When it is not built, or cannot be copied.
+    /// If it is not built or cannot be copied.
     pub fn shared_program(&self, name: &str) -> Result<PathBuf> {
         let (built, shared) = (self.program(name)?, self.paths.file(name));
         let for_all = built.metadata()?.permissions().mode() & 0o005 == 0o005;
         if shared.exists() || (for_all && std::fs::hard_link(&built, &shared).is_ok()) {
             return Ok(shared);
         }
-        // By another process: a child of this one could inherit the open file, which then could not be run (ETXTBSY).
+        // Copy in a subprocess: a child of this process could inherit the open file, and executing it would fail with
+        // ETXTBSY.
         let copied = std::process::Command::new("install").args([&built, &shared]).status()?;
         ensure!(copied.success(), "{} cannot be copied to {}", built.display(), shared.display());
         Ok(shared)
@@ -136,13 +137,13 @@ impl Ground {
         self.network.address(host.site().1)
     }
 
-    /// A port of `host` that is free for TCP and UDP, and is given out once.
+    /// Allocates a port on `host` that is free for both TCP and UDP. No port is returned twice.
     ///
     /// # Errors
-    /// When there is none left.
+    /// If none is left.
     pub fn address(&self, host: Host) -> Result<SocketAddr> {
         let next = |_| SocketAddr::from((self.ip(host), self.next_port.fetch_add(1, Ordering::Relaxed)));
-        // On loopback another program may listen at all addresses.
+        // On loopback, another program may be listening on the wildcard address.
         let free = |at: &SocketAddr| self.can_cut() || (TcpListener::bind(at).is_ok() && UdpSocket::bind(at).is_ok());
         PORTS.map(next).find(free).with_context(|| format!("no free port at {}", self.ip(host)))
     }
@@ -155,10 +156,10 @@ impl Ground {
         self.run(&self.recipe(name, host, program, args))
     }
 
-    /// The same as PostgreSQL's user.
+    /// Like [`Self::start`], but as the PostgreSQL user.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it cannot be started.
     pub fn start_unprivileged(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<Running> {
         self.start(name, host, Path::new("setpriv"), [unprivileged(program, "KILL"), args].concat())
     }
@@ -172,13 +173,13 @@ impl Ground {
         recipe.start(&self.network, &self.slot)
     }
 
-    /// All that the programs called `name` have printed.
+    /// The full output of the programs called `name`.
     #[must_use]
     pub fn log(&self, name: &str) -> String {
         String::from_utf8_lossy(&std::fs::read(self.paths.log(name)).unwrap_or_default()).into_owned()
     }
 
-    /// The end of that log under a heading, without the load's statements.
+    /// The tail of that log under a heading, without the write load's statements.
     pub(super) fn last_words(&self, name: &str) -> String {
         let log = self.log(name);
         let lines: Vec<&str> = log.lines().filter(|l| !l.contains("into written")).collect();
@@ -213,7 +214,7 @@ impl Ground {
         self.network.drop_packets(&host.site().0, true)
     }
 
-    /// Drops the packets between `host` and `others`.
+    /// Drops packets between `host` and `others`.
     ///
     /// # Errors
     /// On loopback.
@@ -221,17 +222,18 @@ impl Ground {
         self.network.drop_between(&host.site().0, &others.iter().map(|other| self.ip(*other)).collect::<Vec<_>>())
     }
 
-    /// Lets all packets of `host` pass again.
+    /// Stops dropping packets for `host`.
     ///
     /// # Errors
-    /// When none were dropped.
+    /// If none were being dropped.
     pub fn heal(&self, host: Host) -> Result<()> {
         self.network.drop_packets(&host.site().0, false)
     }
 }
 
 impl Drop for Ground {
-    /// A PostgreSQL that is paused, or is Patroni's, outlives its parent. It is asked first, so that it frees its shared memory.
+    /// A paused or Patroni-managed PostgreSQL outlives its parent. Send SIGQUIT first so that it frees its shared
+    /// memory.
     fn drop(&mut self) {
         signal_all(self.folder(), Signal::SIGQUIT);
         signal_all(self.folder(), Signal::SIGCONT);
@@ -243,7 +245,7 @@ impl Drop for Ground {
     }
 }
 
-/// Flags with their values, as arguments.
+/// Flattens flag and value pairs into arguments.
 pub(super) fn flags(pairs: &[(&str, &dyn std::fmt::Display)]) -> Vec<String> {
     pairs.iter().flat_map(|(flag, value)| [(*flag).to_owned(), value.to_string()]).collect()
 }

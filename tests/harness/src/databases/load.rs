@@ -1,6 +1,7 @@
-//! The write load: a client at every door, which inserts rows whenever it is let in, and remembers each acknowledgement.
+//! Write load: one client per member, which inserts rows whenever it is admitted and records each acknowledgement.
 //!
-//! No client ever leaves its door. So an old primary that went on serving would be written to, and its rows would be missed.
+//! Clients never switch members. An old primary that kept serving would therefore receive writes, and they would show
+//! up as lost.
 
 use super::postgres::connect;
 use super::{PATIENCE, until};
@@ -16,26 +17,26 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_postgres::{Client, Config};
 
-/// What the load needs. PostgreSQL logs each of its statements once it is committed.
+/// Schema for the load. PostgreSQL logs each of its statements after commit.
 pub(super) const SCHEMA: &str = "create role app login; alter role app set log_min_duration_statement = 0; \
     create table written (id int8 primary key); grant all on written to app;";
-/// Between two rows of one client.
+/// Interval between one client's inserts.
 const PACE: Duration = Duration::from_millis(10);
-/// After a refusal: a first commit is seen at most so much too late.
+/// Delay after a failure. This bounds the error in measuring the first commit.
 const RETRY: Duration = Duration::from_millis(25);
-/// Shared by all loads, which may follow each other on one table. Lower ids are free for tests.
+/// Shared because several loads may use one table in sequence. Lower ids are reserved for tests.
 static NEXT_ID: AtomicI64 = AtomicI64::new(1_000_000);
 
-/// A row whose commit a client was told of.
+/// A row whose commit was acknowledged to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ack {
-    /// Its key in `written`.
+    /// Primary key in `written`.
     pub id: i64,
-    /// The number of the door.
+    /// Index of the member that acknowledged it.
     pub door: usize,
-    /// Before it was sent, in ns since boot.
+    /// Time just before sending, in ns since boot.
     pub sent_ns: u64,
-    /// After the answer came.
+    /// Time just after the response arrived.
     pub acked_ns: u64,
 }
 
@@ -53,7 +54,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts a client at each of `doors`.
+    /// Starts one client per address.
     #[must_use]
     pub fn start(doors: impl IntoIterator<Item = SocketAddr>) -> Self {
         let book = Arc::default();
@@ -61,36 +62,36 @@ impl Load {
         Self { book, _clients: clients }
     }
 
-    /// All so far, in the order of their coming.
+    /// All acknowledgements so far, in arrival order.
     #[must_use]
     pub fn acks(&self) -> Vec<Ack> {
         open(&self.book).acks.clone()
     }
 
-    /// Writes that failed at a door which had taken the one before.
+    /// Number of writes that failed directly after a successful write to the same member.
     #[must_use]
     pub fn failed(&self) -> u64 {
         open(&self.book).failed
     }
 
-    /// Counts [`Self::failed`] from now on.
+    /// Resets [`Self::failed`].
     pub fn forget_failures(&self) {
         open(&self.book).failed = 0;
     }
 
-    /// Waits for the first row that is `wanted`.
+    /// Waits for the first acknowledgement that matches `wanted`.
     ///
     /// # Errors
-    /// When none is acknowledged in time.
+    /// On timeout.
     pub async fn first(&self, wanted: impl Fn(&Ack) -> bool) -> Result<Ack> {
         let found = || async { open(&self.book).acks.iter().copied().find(&wanted).context("none") };
         until("a write is acknowledged", PATIENCE, found).await
     }
 
-    /// Waits for a row that is sent `time` from now, or later.
+    /// Waits until a row sent at least `time` from now is acknowledged.
     ///
     /// # Errors
-    /// When none is acknowledged in time.
+    /// On timeout.
     pub async fn goes_on_for(&self, time: Duration) -> Result<Ack> {
         let then = now_ns() + time.as_nanos() as u64;
         self.first(|ack| ack.sent_ns >= then).await
@@ -112,14 +113,14 @@ pub(super) async fn kept(client: &Client) -> Result<BTreeSet<i64>> {
     Ok(client.query("select id from written", &[]).await?.iter().map(|row| row.get(0)).collect())
 }
 
-/// A session of the role `app` at `door`.
+/// Connects to a gate port as the role `app`.
 ///
 /// # Errors
-/// When it is not let in.
+/// If the connection is refused.
 pub async fn app(door: SocketAddr) -> Result<Client> {
     let mut config = Config::new();
     config.hostaddr(door.ip()).port(door.port()).user("app").dbname("postgres");
-    // A session that ended behind a black hole is noticed when packets pass again.
+    // Keepalives reveal a session that ended during a black hole once packets flow again.
     connect(config.keepalives_idle(Duration::from_secs(1)).keepalives_interval(Duration::from_secs(1))).await
 }
 

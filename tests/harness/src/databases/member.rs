@@ -1,4 +1,4 @@
-//! One member of a database: its guard, its agent and its PostgreSQL, each of which can be killed, paused and started again.
+//! A database member: its watchdog, agent and PostgreSQL, each of which can be killed, paused and restarted.
 
 use super::ground::{Ground, Host, flags};
 use super::postgres::{bin, connect, give, lent, processes, signal_all};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_postgres::{Client, Config};
 
-/// What runs on a member's machine.
+/// A component running on a member's host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     /// `replica-agent run`, with the gate.
@@ -23,33 +23,32 @@ pub enum Part {
     Postgres,
 }
 
-/// All parts.
+/// Every component on a member's host.
 pub const MACHINE: &[Part] = &[Part::Agent, Part::Guard, Part::Postgres];
 
-/// One member and what runs of it.
+/// A member and its processes.
 #[derive(Debug)]
 pub struct Member {
     /// `pg-a`, `pg-b` or `pg-c`.
     pub name: String,
-    /// Where the fleet has it.
+    /// Its region in the fleet.
     pub region: Region,
-    /// Its machine.
     pub host: Host,
-    /// Its agent's own port.
+    /// The agent's RPC address.
     pub agent: SocketAddr,
-    /// Its door for writers.
+    /// Gate address for writers.
     pub writer: SocketAddr,
-    /// For standbys.
+    /// Gate address for standbys.
     pub replication: SocketAddr,
-    /// For readers.
+    /// Gate address for readers.
     pub reader: SocketAddr,
-    /// Its metrics.
+    /// Metrics address.
     pub metrics: SocketAddr,
-    /// The agent's environment from its next start on.
+    /// The agent's environment, applied at its next start.
     pub env: Vec<(String, String)>,
-    /// `--store` from its next start on.
+    /// Value of `--store`, applied at the next start.
     pub(super) store: String,
-    /// When its agent was killed, in ns since boot: its gate closed then without a line in the log.
+    /// Times at which the agent was killed, in ns since boot. The gate closed at those times without logging it.
     pub(super) killed_ns: Vec<u64>,
     guard_process: Option<Running>,
     agent_process: Option<Running>,
@@ -83,33 +82,33 @@ impl Member {
         Ok(member)
     }
 
-    /// A path in its folder: `state` is its agent's `--state-dir`, and `run` holds its sockets.
+    /// A path in the member's directory. `state` is the agent's `--state-dir`, and `run` holds the sockets.
     #[must_use]
     pub fn file(&self, name: &str) -> PathBuf {
         self.ground.folder().join(&self.name).join(name)
     }
 
-    /// PostgreSQL's data.
+    /// PostgreSQL's data directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         self.file("data")
     }
 
-    /// The ids of its PostgreSQL's processes.
+    /// Pids of its PostgreSQL processes.
     #[must_use]
     pub fn postgres(&self) -> Vec<i32> {
         processes(&self.data())
     }
 
-    /// The superuser at PostgreSQL's own socket, behind the gate.
+    /// Connects as superuser to PostgreSQL's socket, bypassing the gate.
     ///
     /// # Errors
-    /// When PostgreSQL does not serve.
+    /// If PostgreSQL is not serving.
     pub async fn superuser(&self) -> Result<Client> {
         connect(Config::new().host_path(self.file("run"))).await
     }
 
-    /// Sends a signal to those of `parts` that run.
+    /// Signals those of `parts` that are running.
     pub fn signal(&self, parts: &[Part], signal: Signal) {
         for part in parts {
             match part {
@@ -120,7 +119,7 @@ impl Member {
         }
     }
 
-    /// Kills `parts` at once: none sees the death of another.
+    /// Kills `parts` simultaneously, so that none observes another's exit.
     pub async fn kill(&mut self, parts: &[Part]) {
         self.signal(parts, Signal::SIGSTOP);
         if parts.contains(&Part::Agent) {
@@ -134,7 +133,7 @@ impl Member {
         }
     }
 
-    /// Ends agent and guard as a service manager does, by SIGTERM. PostgreSQL shuts down cleanly.
+    /// Stops the agent and watchdog with SIGTERM, as a service manager would. PostgreSQL shuts down cleanly.
     pub async fn stop(&mut self) {
         for mut process in [self.agent_process.take(), self.guard_process.take()].into_iter().flatten() {
             process.end(super::PATIENCE).await;
@@ -142,10 +141,10 @@ impl Member {
         }
     }
 
-    /// Starts guard and agent, unless they run.
+    /// Starts the watchdog and agent if they are not running.
     ///
     /// # Errors
-    /// When the program is not built.
+    /// If the program is not built.
     pub fn start(&mut self) -> Result<()> {
         let (ground, program) = (&self.ground, self.ground.shared_program("replica-agent")?);
         if self.guard_process.is_none() {
@@ -153,7 +152,7 @@ impl Member {
             self.guard_process = Some(ground.start_unprivileged(&name, self.host, &program, self.verb("guard")?)?);
         }
         if self.agent_process.is_none() {
-            // Set after the change of user: a preloaded library would make its files as root.
+            // Set the environment after switching user; otherwise a preloaded library would create its files as root.
             let env = self.env.iter().map(|(name, value)| format!("{name}={value}"));
             let command = env.chain([program.display().to_string()]).collect();
             let (name, args) =
@@ -163,7 +162,7 @@ impl Member {
         Ok(())
     }
 
-    /// Writes the database's first record, with this member as its primary.
+    /// Writes the database's initial record, with this member as primary.
     pub(super) async fn found(&self) -> Result<()> {
         let mut command = lent(&self.ground.shared_program("replica-agent")?, "KILL");
         output(command.args(self.verb("found")?).args(self.which())).await.map(drop)
@@ -194,7 +193,7 @@ impl Member {
             ("--tls-cert", &certificate.display()),
             ("--tls-ca", &self.ground.paths.file("ca.pem").display()),
         ]);
-        // The load speaks plain text, which a door with a certificate takes from loopback alone.
+        // The load uses plaintext, which a listener with a certificate accepts only from loopback.
         args.extend(if self.ground.can_cut() {
             ["--standby-sslmode=disable", "--insecure-trust"].map(str::to_owned).to_vec()
         } else {

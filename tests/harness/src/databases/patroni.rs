@@ -1,6 +1,6 @@
-//! A real Patroni cluster: the peer of `bench promotion`, and what the adaptor for Patroni's users is tested with.
+//! A real Patroni cluster, used as the peer in `bench promotion` and to test the Patroni adapter.
 //!
-//! Its times are the shortest that Patroni accepts: `ttl` 20 s, `loop_wait` 1 s, `retry_timeout` 3 s.
+//! It uses the shortest timings that Patroni accepts: `ttl` 20 s, `loop_wait` 1 s, `retry_timeout` 3 s.
 
 use super::load::{Load, SCHEMA};
 use super::postgres::{bin, connect, give, processes, signal_all};
@@ -16,13 +16,13 @@ use std::sync::Arc;
 use tokio::process::Command;
 use tokio_postgres::{Client, Config};
 
-/// The system's own: one in somebody's home may be closed to PostgreSQL's user.
+/// The system interpreter. One in a home directory may be inaccessible to the PostgreSQL user.
 const PYTHON: &str = "/usr/bin/python3";
 
-/// How a cluster replicates.
+/// Replication mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Writes wait for nobody.
+    /// Writes do not wait for standbys.
     Asynchronous,
     /// Writes wait for any one standby.
     Synchronous,
@@ -35,27 +35,26 @@ pub enum Mode {
 pub struct Node {
     /// `SCOPE-0` and so on.
     pub name: String,
-    /// Its machine.
     pub host: Host,
-    /// Its REST API, in plain text and without a password.
+    /// REST API address, plaintext and unauthenticated.
     pub api: SocketAddr,
-    /// Its PostgreSQL, which trusts everybody.
+    /// PostgreSQL address, with `trust` authentication.
     pub postgres: SocketAddr,
     process: Option<Running>,
     ground: Arc<Ground>,
 }
 
 impl Node {
-    /// PostgreSQL's data.
+    /// PostgreSQL's data directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         self.ground.paths.file(&self.name)
     }
 
-    /// Starts Patroni, unless it runs.
+    /// Starts Patroni if it is not running.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it cannot be started.
     pub fn start(&mut self) -> Result<()> {
         if self.process.is_none() {
             let library = format!("PYTHONPATH={}", self.ground.paths.file("python").display());
@@ -66,15 +65,15 @@ impl Node {
         Ok(())
     }
 
-    /// Sends a signal to Patroni alone.
+    /// Signals only the Patroni process.
     pub fn signal(&self, signal: Signal) {
         self.process.iter().for_each(|process| process.signal(signal));
     }
 
-    /// Changes its configuration file, and has Patroni read it again soon.
+    /// Edits the configuration file and triggers a reload.
     ///
     /// # Errors
-    /// When the file cannot be read or written.
+    /// If the file cannot be read or written.
     pub fn reconfigure(&self, change: impl FnOnce(&mut Value)) -> Result<()> {
         let mut config = serde_json::from_slice(&std::fs::read(self.config_file())?)?;
         change(&mut config);
@@ -92,10 +91,10 @@ impl Node {
         }
     }
 
-    /// A session of the superuser.
+    /// Connects as superuser.
     ///
     /// # Errors
-    /// When PostgreSQL does not serve.
+    /// If PostgreSQL is not serving.
     pub async fn superuser(&self) -> Result<Client> {
         connect(Config::new().hostaddr(self.postgres.ip()).port(self.postgres.port())).await
     }
@@ -143,10 +142,9 @@ impl Node {
     }
 }
 
-/// A cluster with the role `app` and the table `written`. Several can share a ground and an etcd.
+/// A cluster with the role `app` and the table `written`. Several can share a testbed and an etcd.
 #[derive(Debug)]
 pub struct Patroni {
-    /// Its members.
     pub nodes: Vec<Node>,
     mode: Mode,
     http: reqwest::Client,
@@ -162,7 +160,7 @@ impl Patroni {
     /// Starts the cluster `scope` with one to three nodes, and waits until it is [steady](Self::steady).
     ///
     /// # Errors
-    /// With the nodes' last words, when it does not come up.
+    /// Returns the nodes' log tails if it fails to start.
     pub async fn start(ground: &Arc<Ground>, store: &Etcd, scope: &str, nodes: usize, mode: Mode) -> Result<Self> {
         ensure!(Self::is_possible(), "no Patroni in {}: run `cargo xtask setup`", installed().display());
         let library = ground.paths.file("python");
@@ -187,10 +185,10 @@ impl Patroni {
         Ok(cluster)
     }
 
-    /// Waits until one node leads, and all others stream and could follow it. Gives the leader's number.
+    /// Waits until one node leads and all others are streaming and promotable. Returns the leader's index.
     ///
     /// # Errors
-    /// When that does not come in time.
+    /// On timeout.
     pub async fn steady(&self) -> Result<usize> {
         let follows = if self.mode == Mode::Synchronous { "quorum" } else { "replica" };
         let leader = until("Patroni is steady", PATIENCE * 2, || async {
@@ -205,21 +203,21 @@ impl Patroni {
                 let said: Value = ask(follows).await?.error_for_status()?.json().await?;
                 ensure!(said["replication_state"] == "streaming", "{said}");
             }
-            ensure!(leaders.len() == 1, "{leaders:?} lead");
+            ensure!(leaders.len() == 1, "expected one leader, found {leaders:?}");
             Ok(leaders[0])
         });
         let leader = leader.await?;
-        // Its PostgreSQL would outlive a stage that is killed: the next run then ends it.
+        // PostgreSQL would outlive a killed harness, so record its pids for the next run to clean up.
         for node in &self.nodes {
             processes(&node.data()).into_iter().for_each(|pid| node.ground.slot.process(pid.unsigned_abs()));
         }
         Ok(leader)
     }
 
-    /// Hands over from the leader `from` to the node `to`, by `POST /switchover`.
+    /// Switches over from the leader `from` to the node `to` with `POST /switchover`.
     ///
     /// # Errors
-    /// With Patroni's words, when it refuses.
+    /// Returns Patroni's response if it refuses.
     pub async fn switch_over(&self, from: usize, to: usize) -> Result<()> {
         let wish = json!({ "leader": self.nodes[from].name, "candidate": self.nodes[to].name });
         let answer = self.http.post(format!("http://{}/switchover", self.nodes[from].api)).json(&wish).send().await?;
@@ -227,13 +225,13 @@ impl Patroni {
         Ok(())
     }
 
-    /// Begins to write at every node.
+    /// Starts a write load on every node.
     #[must_use]
     pub fn load(&self) -> Load {
         Load::start(self.nodes.iter().map(|node| node.postgres))
     }
 
-    /// The end of each node's log, for whoever asks why.
+    /// The tail of each node's log, for diagnostics.
     #[must_use]
     pub fn words(&self) -> String {
         self.nodes.iter().map(|node| node.ground.last_words(&node.name)).collect()

@@ -1,4 +1,4 @@
-//! One PostgreSQL that was made here. It refuses to run as root, so that root lends it another user.
+//! Creates and runs PostgreSQL servers. PostgreSQL refuses to run as root, so under root it runs as another user.
 
 use super::{output, until};
 use anyhow::{Context, Result, ensure};
@@ -12,19 +12,19 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 use tokio_postgres::{Client, Config, NoTls};
 
-/// As whom PostgreSQL runs when the tests run as root.
+/// User that PostgreSQL runs as when the tests run as root.
 const USER: &str = "postgres";
-/// Where Debian has each version.
+/// Debian's installation root, with one directory per version.
 const INSTALLED: &str = "/usr/lib/postgresql";
 
-/// The newest PostgreSQL of this machine.
+/// Binary directory of the newest installed PostgreSQL.
 #[must_use]
 pub fn bin() -> Option<PathBuf> {
     let found = std::fs::read_dir(INSTALLED).ok()?.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
     found.filter(|bin| bin.join("postgres").is_file()).max()
 }
 
-/// A command that runs as somebody whom PostgreSQL accepts, and gets `last` as a signal when this process ends.
+/// Builds a command that runs as a user PostgreSQL accepts and receives the signal `last` when this process exits.
 #[must_use]
 pub fn lent(program: &Path, last: &str) -> Command {
     let mut command = Command::new("setpriv");
@@ -32,18 +32,18 @@ pub fn lent(program: &Path, last: &str) -> Command {
     command
 }
 
-/// The arguments of `setpriv` for that.
+/// The `setpriv` arguments for such a command.
 pub(super) fn unprivileged(program: &Path, last: &str) -> Vec<String> {
     let mut args = vec!["--pdeathsig", last];
     if nix::unistd::geteuid().is_root() {
         args.extend(["--reuid", USER, "--regid", USER, "--clear-groups"]);
     }
-    // The caller's home and working directory may be closed to the other user.
+    // The caller's home and working directory may be inaccessible to the other user.
     args.extend(["env", "--chdir=/", "HOME=/", "LC_ALL=C.UTF-8"]);
     args.into_iter().map(str::to_owned).chain([program.display().to_string()]).collect()
 }
 
-/// The ids of all processes of the PostgreSQL servers whose data is in or below `folder`.
+/// Pids of all PostgreSQL processes whose data directory is in or below `folder`.
 #[must_use]
 pub fn processes(folder: &Path) -> Vec<i32> {
     let all = std::fs::read_dir("/proc").into_iter().flatten();
@@ -54,18 +54,18 @@ pub fn processes(folder: &Path) -> Vec<i32> {
     pids.filter(|pid| below(*pid, "cwd", folder) && below(*pid, "exe", Path::new(INSTALLED))).collect()
 }
 
-/// Sends a signal to each of these.
+/// Signals all PostgreSQL processes under `folder`.
 pub fn signal_all(folder: &Path, signal: Signal) {
     for pid in processes(folder) {
-        // It may have ended just now.
+        // The process may have just exited.
         let _ = kill(Pid::from_raw(pid), signal);
     }
 }
 
-/// Gives a file or folder to whoever runs PostgreSQL.
+/// Makes the PostgreSQL user the owner of `path`.
 ///
 /// # Errors
-/// When there is no such user.
+/// If that user does not exist.
 pub fn give(path: &Path) -> Result<()> {
     if nix::unistd::geteuid().is_root() {
         let user = User::from_name(USER)?.with_context(|| format!("this machine has no user `{USER}`"))?;
@@ -74,22 +74,22 @@ pub fn give(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Makes an empty database cluster in `data`.
+/// Creates an empty database cluster in `data`.
 ///
 /// # Errors
-/// With what `initdb` says.
+/// Returns the output of `initdb` if it fails.
 pub async fn init(data: &Path) -> Result<()> {
     let program = bin().context("no PostgreSQL")?.join("initdb");
     let mut command = lent(&program, "KILL");
     command.args(["--no-sync", "--data-checksums", "--auth=trust", "--username=postgres", "--pgdata"]).arg(data);
-    // Each promotion begins a segment, and each rewind copies all of them.
+    // Keep segments small: each promotion starts a new one, and each rewind copies them all.
     output(command.arg("--wal-segsize=1")).await.map(drop)
 }
 
-/// Runs statements in a cluster that nobody serves.
+/// Runs statements in single-user mode on a stopped cluster.
 ///
 /// # Errors
-/// With what PostgreSQL says.
+/// Returns PostgreSQL's error output.
 pub async fn alone(data: &Path, statements: &str) -> Result<()> {
     let mut command = lent(&bin().context("no PostgreSQL")?.join("postgres"), "KILL");
     command.args(["--single", "-F", "-D"]).arg(data).arg("postgres");
@@ -109,10 +109,10 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Makes and starts one.
+    /// Creates and starts a server.
     ///
     /// # Errors
-    /// When it does not serve in time.
+    /// If it is not serving in time.
     pub async fn start() -> Result<Self> {
         let folder = tempfile::tempdir_in("/tmp")?;
         give(folder.path())?;
@@ -127,16 +127,16 @@ impl Postgres {
         Ok(postgres)
     }
 
-    /// Its socket.
+    /// Path of its Unix socket.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.folder.path().join(".s.PGSQL.5432")
     }
 
-    /// A client at the bare socket.
+    /// Connects directly to the socket.
     ///
     /// # Errors
-    /// When it does not serve.
+    /// If the server is not serving.
     pub async fn client(&self) -> Result<Client> {
         connect(Config::new().host_path(self.folder.path())).await
     }
@@ -150,15 +150,15 @@ impl Drop for Postgres {
     }
 }
 
-/// A client as the superuser, whose connection lives until it is dropped.
+/// Connects, by default as superuser. The connection lasts until the client is dropped.
 ///
 /// # Errors
-/// When nobody serves there.
+/// If the connection fails.
 pub async fn connect(config: &mut Config) -> Result<Client> {
     if config.get_user().is_none() {
         config.user("postgres");
     }
-    // The driver's own limit ends when the port is open: a gate that stands still would be waited for.
+    // The client library's timeout covers only the TCP connect, so a stalled gate would block forever.
     let (client, connection) = timeout(Duration::from_secs(2), config.connect(NoTls)).await??;
     tokio::spawn(connection);
     Ok(client)

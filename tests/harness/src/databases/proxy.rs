@@ -1,4 +1,4 @@
-//! A real Envoy or `edge-proxy` that carries the TCP routes of a cell's database.
+//! A real Envoy or `edge-proxy` that carries a test database's TCP routes.
 
 use super::ground::{Ground, Host, flags};
 use super::{DATABASE, Server, output};
@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use tokio::process::Command;
 
-/// Where a proxy listens for the clients of the database.
+/// Addresses on which a proxy listens for database clients.
 #[derive(Debug, Clone, Copy)]
 pub struct Routes {
-    /// Leads to the primary.
+    /// Routed to the primary.
     pub writer: SocketAddr,
-    /// Leads to standbys.
+    /// Routed to standbys.
     pub reader: SocketAddr,
 }
 
@@ -28,17 +28,18 @@ impl Routes {
     }
 }
 
-/// The real Envoy: named by `TIDEGATE_ENVOY`, on PATH, or where `cargo xtask setup` puts it.
+/// Finds Envoy through `TIDEGATE_ENVOY`, on PATH, or where `cargo xtask setup` installs it.
 #[must_use]
 pub fn find_envoy(ground: &Ground) -> Option<PathBuf> {
     let named = std::env::var_os("TIDEGATE_ENVOY").map(PathBuf::from);
     envoy::find(named.as_deref()).or_else(|| envoy::find(Some(&ground.paths.bin.join("../tools/envoy"))))
 }
 
-/// Starts the Envoy `envoy-1` at `server`, with a drain time of 1 s. It listens where the database's file says.
+/// Starts the Envoy `envoy-1`, subscribed to `server`, with a drain time of 1 s. It listens on the addresses in the
+/// database's configuration.
 ///
 /// # Errors
-/// When there is no Envoy, or it cannot be started.
+/// If Envoy is missing or cannot be started.
 pub async fn start_envoy(ground: &Ground, server: &Server) -> Result<Running> {
     let (admin, file) = (ground.address(Host::Control)?, ground.paths.file("envoy.json"));
     let mut bootstrap = Command::new(ground.program("tidegate")?);
@@ -47,10 +48,11 @@ pub async fn start_envoy(ground: &Ground, server: &Server) -> Result<Running> {
     ground.start("envoy-1", Host::Control, &find_envoy(ground).context("no Envoy")?, envoy::arguments(&file, 0))
 }
 
-/// Starts the edge `edge-1` at `server`, with the state that an earlier one left on disk. It listens at `routes`.
+/// Starts the edge `edge-1`, subscribed to `server` and listening on `routes`. It reuses any state left on disk by an
+/// earlier run.
 ///
 /// # Errors
-/// When it is not built.
+/// If it is not built.
 pub fn start_edge(ground: &Ground, server: &Server, routes: Routes) -> Result<Running> {
     let mut args = flags(&[
         ("--node", &"edge-1"),

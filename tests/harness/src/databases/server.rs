@@ -1,4 +1,4 @@
-//! An `xds-server` that drives the database, or would if the one that does were lost.
+//! An `xds-server` that is, or can become, the database's failover coordinator.
 
 use super::certificate;
 use super::ground::{Ground, Host, flags};
@@ -10,18 +10,18 @@ use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// One server. Probers, edges and people come to it in plain text; it calls agents with its certificate.
+/// One server. Probers, edges and operators connect in plaintext; it calls agents using its certificate.
 #[derive(Debug)]
 pub struct Server {
     /// `server-0` and so on.
     pub name: String,
     /// Its operator API.
     pub api: SocketAddr,
-    /// Where edges and probers come.
+    /// Address for edges and probers.
     pub xds: SocketAddr,
-    /// Its environment from its next start on.
+    /// Environment, applied at the next start.
     pub env: Vec<(String, String)>,
-    /// `--store` from its next start on.
+    /// Value of `--store`, applied at the next start.
     pub(super) store: String,
     gossip: SocketAddr,
     secrets: Secrets,
@@ -37,10 +37,10 @@ impl Server {
         Ok(Self { name, api, xds, env: Vec::new(), store, gossip, secrets, process: None, ground: Arc::clone(ground) })
     }
 
-    /// Starts it, unless it runs.
+    /// Starts the server if it is not running.
     ///
     /// # Errors
-    /// When the program is not built.
+    /// If the program is not built.
     pub fn start(&mut self) -> Result<()> {
         if self.process.is_none() {
             self.process = Some(self.ground.run(&self.recipe()?)?);
@@ -48,14 +48,14 @@ impl Server {
         Ok(())
     }
 
-    /// Kills it and waits for its end.
+    /// Kills the server and waits for it to exit.
     pub async fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill().await;
         }
     }
 
-    /// Sends a signal, if it runs.
+    /// Signals the server if it is running.
     pub fn signal(&self, signal: Signal) {
         self.process.iter().for_each(|process| process.signal(signal));
     }
@@ -76,7 +76,7 @@ impl Server {
         let at = ServerAt { name: self.name.clone(), place, api: self.api, ads: self.xds, gossip: self.gossip };
         let mut recipe = programs::server(paths, &self.secrets, &at, Some(self.store.clone()))?;
         recipe.args.extend(self.driving_flags());
-        // It would push the reason out of the last words.
+        // A backtrace would push the error message out of the log tail.
         recipe.env.push(("RUST_LIB_BACKTRACE".to_owned(), "0".to_owned()));
         recipe.env.extend(self.env.iter().cloned());
         Ok(recipe)

@@ -1,4 +1,5 @@
-//! The demo's stories of databases, each on a cell of its own under a write load. What they come to is counted in [`outcome`].
+//! The demo's database scenarios. Each runs on its own test database under a write load, and [`outcome`] computes the
+//! results.
 
 pub(crate) mod outcome;
 
@@ -12,7 +13,6 @@ use tidegate_api::DatabaseLine;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// One story.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Story {
     Failover,
@@ -35,12 +35,12 @@ impl Story {
 
     fn headline(self) -> &'static str {
         match self {
-            Self::Failover => "the primary's machine dies; another cloud takes over with every acknowledged row",
+            Self::Failover => "the primary's instance dies; another cloud takes over with every acknowledged row",
             Self::Switchover => "an operator moves the primary to another cloud under load",
             Self::LagRefused => {
-                "the standbys lag by more than 10 s: nobody is promoted until a person accepts the loss"
+                "the standbys lag by more than 10 s: none is promoted until an operator accepts the data loss"
             }
-            Self::ForbiddenCandidate => "the freshest standby stands where the data may not be, and is never promoted",
+            Self::ForbiddenCandidate => "the most up-to-date standby is in a forbidden region and is never promoted",
         }
     }
 
@@ -53,9 +53,9 @@ impl Story {
         }
     }
 
-    /// Plays it, and writes its raw file into `runs`. A story that goes wrong says so there.
+    /// Runs the scenario and writes its raw file into `runs`. Failures are recorded in that file.
     pub(crate) async fn play(self, runs: &Path, timeline: &Timeline) -> Result<()> {
-        ensure!(Cell::is_possible(), "`{}` takes PostgreSQL and etcd: run `cargo xtask setup`", self.name());
+        ensure!(Cell::is_possible(), "`{}` needs PostgreSQL and etcd: run `cargo xtask setup`", self.name());
         timeline.title(self.name(), self.headline());
         let cell = Cell::start(Ground::on_loopback()?, &self.plan()).await?;
         let api = cell.api.clone();
@@ -72,7 +72,7 @@ impl Story {
     }
 }
 
-/// Says each phase that the server is seen in.
+/// Prints each phase change reported by the server.
 async fn narrate(api: &crate::server_api::Server, timeline: &Timeline) -> std::convert::Infallible {
     let mut last = String::new();
     loop {
@@ -116,7 +116,7 @@ impl Scene<'_> {
         );
         ensure!(heir.region != FORBIDDEN, "{} was promoted in {}", heir.name, FORBIDDEN.jurisdiction);
         if story != Story::Switchover {
-            self.timeline.say(Icon::Act, "pg-a's machine comes back");
+            self.timeline.say(Icon::Act, "pg-a's instance restarts");
             self.cell.members[0].start()?;
         }
         self.cell.steady().await?;
@@ -131,18 +131,18 @@ impl Scene<'_> {
 
     async fn lag_refused(&mut self) -> Result<()> {
         self.cell.members[0].starve(&["pg-b", "pg-c"]).await?;
-        self.timeline.say(Icon::Fault, "replication stops; the primary goes on taking writes");
+        self.timeline.say(Icon::Fault, "replication stops; the primary keeps accepting writes");
         let behind = |line: &DatabaseLine| line.members[1..].iter().all(|m| m.lag_ms > Some(11_000));
         self.cell.wait_for("the standbys lag", behind).await?;
         self.kill_primary().await;
-        self.blocked("lacks the last").await?;
-        self.refused(&["promote", DATABASE, "--reason", "outage"], "lacks the last").await?;
+        self.blocked("is missing the last").await?;
+        self.refused(&["promote", DATABASE, "--reason", "outage"], "is missing the last").await?;
         self.outcome.break_glass = true;
         self.order(&["promote", DATABASE, "--break-glass", "--loss-bound", "60s", "--reason", "outage"]).await
     }
 
     async fn forbidden_candidate(&mut self) -> Result<()> {
-        const WHY: &str = "where this data may not be";
+        const WHY: &str = "where this data is not permitted";
         self.refused(&["switchover", DATABASE, "--to", FORBIDDEN.name, "--reason", "cheaper"], WHY).await?;
         self.cell.members[0].pause_walsenders(&["pg-c"]).await?;
         self.cell.members[2].kill(&[Part::Agent]).await;
@@ -153,7 +153,7 @@ impl Scene<'_> {
         let glass =
             ["promote", DATABASE, "--to", "pg-b", "--break-glass", "--loss-bound", "unknown", "--reason", "outage"];
         self.refused(&glass, WHY).await?;
-        self.timeline.say(Icon::Act, "pg-c's agent comes back");
+        self.timeline.say(Icon::Act, "pg-c's agent restarts");
         self.cell.members[2].start()
     }
 
@@ -168,11 +168,11 @@ impl Scene<'_> {
         self.timeline.say_at(
             self.outcome.fault_ns,
             Icon::Fault,
-            "kill -9 of agent, guard and PostgreSQL of pg-a, the primary",
+            "kill -9 of the agent, watchdog and PostgreSQL of pg-a, the primary",
         );
     }
 
-    /// Waits until the server promotes nobody, with `why` among its reasons.
+    /// Waits until promotion is blocked with `why` among the reasons.
     async fn blocked(&mut self, why: &str) -> Result<()> {
         let line = self.cell.wait_for(why, |line| line.obstacles.iter().any(|o| o.why.contains(why))).await?;
         for obstacle in line.obstacles {
@@ -190,9 +190,9 @@ impl Scene<'_> {
 
     async fn refused(&self, args: &[&str], why: &str) -> Result<()> {
         let said =
-            self.order(args).await.err().with_context(|| format!("`{}` was obeyed", args.join(" ")))?.to_string();
+            self.order(args).await.err().with_context(|| format!("`{}` succeeded but should have been refused", args.join(" ")))?.to_string();
         ensure!(said.contains(why), "refused for another reason: {said}");
-        ensure!(self.load.acks().iter().all(|ack| ack.door == 0), "a standby took writes in spite of the refusal");
+        ensure!(self.load.acks().iter().all(|ack| ack.door == 0), "a standby accepted writes despite the refusal");
         self.timeline.say(Icon::Held, "refused");
         // The first line repeats the command.
         self.timeline.block(said.split_once('\n').map_or("", |(_, printed)| printed));

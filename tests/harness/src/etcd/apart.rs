@@ -1,5 +1,5 @@
-//! A real etcd with each member in a network namespace of its own, so that one can be cut off: from everybody, or from the other
-//! members alone.
+//! A real etcd with each member in its own network namespace, so that a member can be partitioned from everything or
+//! only from its peers.
 
 use super::Etcd;
 use crate::ledger::{Slot, home};
@@ -10,22 +10,22 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Last number of the first member's address.
+/// Last octet of the first member's address.
 const FIRST: u8 = 10;
 
-/// Whom a member no longer hears, nor is heard by.
+/// Scope of a member's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
-    /// Nobody hears it.
+    /// Unreachable for both peers and clients.
     Everybody,
-    /// The other members do not hear it, and clients do: one that led believes for a while that it still leads.
+    /// Unreachable for peers only. A former leader briefly continues to act as leader towards clients.
     Members,
 }
 
-/// Members that can be cut off, beside all that can be done to those on loopback.
+/// An [`Etcd`] whose members can also be partitioned.
 #[derive(Debug)]
 pub struct Apart {
-    // Before the network: its members end first.
+    // Declared before the network so that the members stop first.
     etcd: Etcd,
     network: Network,
     places: Vec<(String, Ipv4Addr)>,
@@ -44,10 +44,11 @@ impl DerefMut for Apart {
 }
 
 impl Apart {
-    /// Starts `members`, with data and logs in `dir`; returns when they have a leader. Or why this machine has no namespaces for them.
+    /// Starts `members`, with data and logs in `dir`, and waits for a leader. The inner error says why namespaces are
+    /// unavailable.
     ///
     /// # Errors
-    /// When there is no `etcd` on PATH, or a member does not come up.
+    /// If `etcd` is not on PATH or a member fails to start.
     pub async fn start(dir: &Path, members: u8) -> Result<Result<Self, String>> {
         let slot = Arc::new(Slot::take(&home())?);
         let sites: Vec<Site> = (0..members).map(|i| (format!("member-{i}"), vec![FIRST + i])).collect();
@@ -69,18 +70,18 @@ impl Apart {
         Ok(Ok(apart))
     }
 
-    /// Starts member `i` in its namespace, on its data where it has run before.
+    /// Starts member `i` in its namespace, reusing its data if it ran before.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it cannot be started.
     pub fn start_again(&mut self, i: usize) -> Result<()> {
         self.etcd.start_on(&self.network, i)
     }
 
-    /// Drops the packets between member `i` and these.
+    /// Drops packets between member `i` and `from`.
     ///
     /// # Errors
-    /// When the rules cannot be set.
+    /// If the firewall rules cannot be set.
     pub fn cut(&self, i: usize, from: Cut) -> Result<()> {
         let (place, own) = &self.places[i];
         match from {
@@ -92,10 +93,10 @@ impl Apart {
         }
     }
 
-    /// Lets them pass again.
+    /// Ends the partition of member `i`.
     ///
     /// # Errors
-    /// When nothing was cut.
+    /// If it was not partitioned.
     pub fn heal(&self, i: usize) -> Result<()> {
         self.network.drop_packets(&self.places[i].0, false)
     }

@@ -1,9 +1,9 @@
-//! What must hold in the stories with prices. The times of `payroll` are the product's promise, and so are judged here.
+//! Invariants of the cost scenarios. The timings in `payroll` are product guarantees, so they are checked here too.
 
 use crate::priced::{NAMES, SPIKE, STORM, has_database};
 use crate::shape::StoryRow;
 
-/// A quarter of an hour of prices: longer than the spike that must move nothing.
+/// 15 minutes of simulated prices, which is longer than the short spike that must not cause a move.
 const HASTY_MS: i64 = 15_000;
 
 pub(super) fn broken(row: &StoryRow) -> Vec<String> {
@@ -13,29 +13,29 @@ pub(super) fn broken(row: &StoryRow) -> Vec<String> {
     }
     let (money, storm) = (m.money.clone().unwrap_or_default(), m.storm.clone().unwrap_or_default());
     let mut all = vec![
-        (money.belgium_others == 0, "Belgium saw requests that may not be there"),
-        (money.belgium_open > 0, "Belgium served nothing at all: that it saw nothing forbidden proves little"),
-        (money.unfounded_moves == 0, "a move had too little evidence, or was not forecast to pay"),
+        (money.belgium_others == 0, "Belgium received requests that are forbidden there"),
+        (money.belgium_open > 0, "Belgium served nothing at all, so the absence of forbidden requests proves little"),
+        (money.unfounded_moves == 0, "a move had too little evidence, or was not forecast to pay off"),
         (has_database(name) || m.failed_get + m.failed_post + m.failed_in_flight == 0, "requests failed"),
     ];
     if name == SPIKE || has_database(name) {
         all.extend([
-            (money.refusals > 0, "no move was refused with its numbers"),
+            (money.refusals > 0, "no refused move was reported with its figures"),
             (money.moves == 1, "payroll/eu did not move exactly once"),
-            (money.spike_to_move_ms > Some(HASTY_MS), "it did not wait a quarter of an hour of prices"),
-            (money.hourly_end_micros < money.hourly_peak_micros, "an hour has not become cheaper"),
-            (money.left_at_azure == 0, "its requests still reach Azure, or do again"),
+            (money.spike_to_move_ms > Some(HASTY_MS), "the move came before 15 minutes of simulated prices had passed"),
+            (money.hourly_end_micros < money.hourly_peak_micros, "the hourly cost did not fall"),
+            (money.left_at_azure == 0, "payroll/eu requests still reach Azure, or reach it again"),
         ]);
     }
     if name == STORM {
         all.extend([
             (
                 storm.evicted > 0 && storm.evicted * 10 >= storm.machines * 6 && storm.within_ms <= 90_000,
-                "less than 60 % of the pool went within 90 s",
+                "less than 60 % of the pool was evicted within 90 s",
             ),
-            (storm.notice_to_empty_ms < 5_000, "a machine got requests 5 s after its notice"),
-            (storm.largest_gain_bps <= 8_000, "a stampede: one region took more than 80 % of what left"),
-            (storm.spans_over_limit == 0, "a region, or the machines that stayed, were over their limit"),
+            (storm.notice_to_empty_ms < 5_000, "an instance received requests 5 s after its notice"),
+            (storm.largest_gain_bps <= 8_000, "stampede: one region took more than 80 % of the displaced traffic"),
+            (storm.spans_over_limit == 0, "a region or the remaining instances exceeded their limit"),
         ]);
     }
     if has_database(name) {
@@ -44,7 +44,7 @@ pub(super) fn broken(row: &StoryRow) -> Vec<String> {
             (m.failed_high_after_ack == 0, "requests of the highest class failed after all had acknowledged"),
             (
                 m.database.as_ref().is_some_and(|d| d.kill_to_first_commit_ms < 10_000),
-                "no standby took writes within 10 s",
+                "no standby accepted writes within 10 s",
             ),
         ]);
     }

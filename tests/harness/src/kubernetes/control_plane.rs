@@ -22,7 +22,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// Client-side rate limits of the controller manager and the scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rates {
-    /// As Kubernetes ships: 20 requests per second for each controller, 50 for the scheduler.
+    /// Kubernetes defaults: 20 requests per second for each controller, 50 for the scheduler.
     Default,
     /// 2,000 requests per second, so that the processor is the limit.
     Raised,

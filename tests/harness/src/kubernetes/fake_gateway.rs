@@ -42,7 +42,8 @@ impl ServiceRef {
         }))
     }
 
-    /// Does a cloud's part: publishes `address` as the load balancer of the Service, whose only port becomes its port.
+    /// Acts as the cloud controller: publishes `address` as the Service's load balancer and sets the Service's only
+    /// port to match.
     pub(crate) async fn publish(&self, address: SocketAddr) -> Result<()> {
         let services = Api::<Service>::namespaced(connect(&self.kubeconfig).await?, &self.namespace);
         let mut ports = services.get(&self.name).await?.spec.and_then(|spec| spec.ports).unwrap_or_default();

@@ -80,7 +80,7 @@ fn own_cgroups() -> BTreeMap<String, PathBuf> {
     std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default().lines().filter_map(parse).collect()
 }
 
-/// Creates cgroups below those of this process, so that its limits bind the node too.
+/// Creates cgroups below those of this process, so that its limits also apply to the node.
 fn create_cgroups(slot: &Slot, name: &str) -> Result<BTreeMap<String, PathBuf>> {
     let mut groups = own_cgroups();
     for (hierarchy, path) in &mut groups {
@@ -98,8 +98,8 @@ fn create_cgroups(slot: &Slot, name: &str) -> Result<BTreeMap<String, PathBuf>> 
 }
 
 impl RealNode {
-    /// Starts beside a control plane whose site was made by `add_node_site`, and waits until pods can be scheduled.
-    /// Pods get the addresses of the run's network that end in these numbers.
+    /// Starts next to a control plane whose site was created by `add_node_site`, and waits until pods can be scheduled.
+    /// `pod_addresses` are last octets in the run's network.
     pub(crate) async fn start(cluster: &ControlPlane, pod_addresses: RangeInclusive<u8>) -> Result<Self> {
         let (host, dir) = (&cluster.host, cluster.kubeconfig().with_file_name("node"));
         let address = |last: u8| host.network.address(last);

@@ -1,6 +1,5 @@
-//! A region that ails while its health path is well: makes it so, and writes down what weight the server gives it.
-//!
-//! Owns acting and the weighing; refuses to judge times: `summary` takes them from the server's own words.
+//! Degrades a region while its health checks keep passing, and records the weight that the server gives it. `summary`
+//! derives the timings from those records.
 
 use super::Player;
 use super::outage::order_of;
@@ -12,11 +11,11 @@ use crate::timeline::Icon;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the weight is asked for: what is measured is late by this at most.
+/// Interval between weight polls, which bounds the measurement error.
 const ASK: Duration = Duration::from_millis(100);
 
 impl Player<'_> {
-    /// The region fails from now on; its weight is written down until the story's end.
+    /// Injects the fault and records the region's weight until the scenario ends.
     pub(super) async fn ail(&mut self, fault: Fault, region: &str) -> anyhow::Result<()> {
         self.weigh(region).await?;
         self.read_all_tries().await;
@@ -33,12 +32,12 @@ impl Player<'_> {
         Ok(())
     }
 
-    /// Writes the weight now, and each time that it has changed.
+    /// Records the region's weight now and whenever it changes.
     async fn weigh(&mut self, region: &str) -> anyhow::Result<()> {
         let (server, feed, region) = (self.cast.server.clone(), Arc::clone(&self.cast.feed), region.to_owned());
         let (_, splits) = server.splits().await?;
         let mut last = weight(&splits, &region);
-        anyhow::ensure!(last > 0, "{region} carries nothing before the fault: nothing could be seen");
+        anyhow::ensure!(last > 0, "{region} carries no traffic before the fault, so there is nothing to measure");
         feed.write(&ServerLine::Weight { t_ns: now_ns(), region: region.clone(), bps: last });
         let task = tokio::spawn(async move {
             let mut ticks = tokio::time::interval(ASK);
@@ -47,7 +46,7 @@ impl Player<'_> {
                 ticks.tick().await;
                 let Ok((_, splits)) = server.splits().await else { continue };
                 let now = weight(&splits, &region);
-                // A server that has no plan yet says nothing of weights.
+                // A server without a plan reports no weights.
                 if now != last && !splits.is_empty() {
                     last = now;
                     feed.write(&ServerLine::Weight { t_ns: now_ns(), region: region.clone(), bps: now });
@@ -58,7 +57,7 @@ impl Player<'_> {
         Ok(())
     }
 
-    /// Tells each step until the region has no weight.
+    /// Narrates each weight change until the region's weight is zero.
     pub(super) async fn leaves(&mut self, region: &str, bound: Duration) -> anyhow::Result<()> {
         let mut last = weight(&self.before, region);
         let end = tokio::time::Instant::now() + bound;
@@ -70,7 +69,7 @@ impl Player<'_> {
             if splits.is_empty() || now == last {
                 continue;
             }
-            self.say(Icon::Moved, &format!("plan {generation}: {region} had {last} basis points of all, has {now}"));
+            self.say(Icon::Moved, &format!("plan {generation}: the weight of {region} went from {last} to {now} basis points"));
             last = now;
             if now == 0 {
                 let status = self.cast.server.status().await?;
@@ -84,7 +83,7 @@ impl Player<'_> {
     }
 }
 
-/// What all splits give the region, in basis points, added up.
+/// The region's weight summed over all splits, in basis points.
 fn weight(splits: &[Split], region: &str) -> u64 {
     splits.iter().filter_map(|s| s.shares.get(region)).sum()
 }

@@ -1,5 +1,5 @@
-//! An outage: makes it, waits for the verdict and for everybody's acknowledgement, and ends it. Owns acting on what runs;
-//! refuses to judge times: `summary` takes them from the server's own words.
+//! Outage steps: inject the fault, wait for the verdict and all acknowledgements, and repair it. `summary` derives the
+//! timings from the server's events.
 
 use super::Player;
 use crate::backend::ANCHOR;
@@ -41,13 +41,13 @@ impl Player<'_> {
                 Fault::Hung => "stopped",
                 Fault::BlackHoled => "cut off, every packet dropped",
                 Fault::Erring => "answering 503 to everything",
-                Fault::Gray => "failing some requests, its health path well",
-                Fault::Shallow => "answering 503 to data, its health path well",
+                Fault::Gray => "failing some requests while passing health checks",
+                Fault::Shallow => "answering 503 to data requests while passing health checks",
             };
             self.say(Icon::Fault, &format!("{provider}: {} {what}", in_words(&there, fault == Fault::Erring)));
         }
         if !dead.is_empty() {
-            // Every process gets its signal before the first is waited for.
+            // Signal every process before waiting for any of them.
             self.cast.kill(&dead).await;
             self.killed.extend(dead);
         }
@@ -67,14 +67,14 @@ impl Player<'_> {
                     if let Some(t) = feed.provider_down(&provider, zero) {
                         return Some(t);
                     }
-                    // Asked as well as told: an event can be late, a level cannot be missed.
+                    // Also poll the current state, because an event can arrive late.
                     let down = server.providers_down().await.ok()?;
                     down.contains(&provider).then(|| feed.provider_down(&provider, zero).unwrap_or_else(now_ns))
                 }
             })
             .await?;
             if self.cast.feed.provider_down(&provider, zero).is_none() {
-                // Seen as a level before its event came.
+                // Polling saw the verdict before its event arrived.
                 self.cast.feed.write(&ServerLine::Verdict { t_ns: at, provider: provider.clone(), down: true });
             }
             let evidence = self.evidence(&provider).await;
@@ -91,7 +91,7 @@ impl Player<'_> {
         status.unwell.iter().find(|u| u.what == of).map_or_else(String::new, |u| format!(" ({})", u.evidence))
     }
 
-    /// Until a plan without the dead is committed and everybody has acknowledged it.
+    /// Waits until a plan without the failed provider is committed and acknowledged by all subscribers.
     pub(super) async fn acked(&mut self, bound: Duration) -> anyhow::Result<()> {
         let dead: BTreeSet<String> = self.failing.iter().map(|(_, p)| p.clone()).collect();
         let server = self.cast.server.clone();
@@ -104,7 +104,7 @@ impl Player<'_> {
         .await?;
         let (generation, carries) = found;
         self.cast.feed.write(&ServerLine::Plan { t_ns: now_ns(), generation, carries });
-        self.say(Icon::Moved, &format!("plan {generation}: nothing goes there any more"));
+        self.say(Icon::Moved, &format!("plan {generation}: no traffic goes there any more"));
         let mut waiting: Vec<String> =
             self.cast.proxies().into_iter().map(|p| p.name).filter(|n| n != ANCHOR).collect();
         let expected = self.cast.subscribers();
@@ -113,14 +113,14 @@ impl Player<'_> {
             if let Ok(edges) = server.edges().await {
                 let t = now_ns();
                 let synced = |node: &str| edges.edges.iter().any(|e| e.node == node && e.state == "synced");
-                // One that has just moved may still be listed at the server that it left.
+                // Deduplicate: an edge that just switched servers may still be listed by the old one.
                 let all = edges.edges.iter().filter(|e| e.state == "synced").map(|e| &e.node).collect::<BTreeSet<_>>();
                 let all = all.len() as u64;
                 let proxies = self.cast.proxies().into_iter().map(|p| p.name).filter(|n| synced(n)).collect();
                 self.cast.feed.write(&ServerLine::Edges { t_ns: t, synced: proxies, all });
                 for proxy in waiting.extract_if(.., |n| synced(n)).collect::<Vec<_>>() {
                     self.mark_at(t, MarkKind::ProxyAcked { proxy: proxy.clone() });
-                    // The anchor's tries are cut where ours are: it is read at the same moment.
+                    // Read the baseline at the same moment, so that both counts have the same cut-off.
                     for p in self.cast.proxies().into_iter().filter(|p| p.name == proxy || p.name == ANCHOR) {
                         self.read_one(&p).await;
                     }
@@ -136,7 +136,7 @@ impl Player<'_> {
                     bound.as_secs()
                 );
             }
-            anyhow::ensure!(now_ns() < deadline, "the server does not answer");
+            anyhow::ensure!(now_ns() < deadline, "the server does not respond");
             tokio::time::sleep(Duration::from_millis(25)).await;
         }
     }
@@ -148,7 +148,7 @@ impl Player<'_> {
             read_tries(&self.http, &self.cast.topology, proxy, counts, &lines).await;
         }
     }
-    /// All at the same time: who is read earlier would have what it still rightly sent counted for longer.
+    /// Reads all proxies concurrently, because one read earlier would have more legitimate attempts counted against it.
     pub(super) async fn read_all_tries(&self) {
         let proxies = self.cast.proxies();
         futures::future::join_all(proxies.iter().map(|proxy| self.read_one(proxy))).await;
@@ -178,11 +178,11 @@ impl Player<'_> {
     }
 
     pub(super) async fn pause(&mut self, time: Duration) {
-        self.say(Icon::Fault, &format!("every process is stopped for {} s, clients too", time.as_secs()));
+        self.say(Icon::Fault, &format!("every process, including the clients, is paused for {} s", time.as_secs()));
         self.cast.signal_all(Signal::SIGSTOP);
         tokio::time::sleep(time).await;
         self.cast.signal_all(Signal::SIGCONT);
-        self.say(Icon::Act, "and goes on");
+        self.say(Icon::Act, "all processes resume");
     }
 
     pub(super) async fn kill_server(&mut self) {
@@ -201,7 +201,7 @@ impl Player<'_> {
         let server = self.cast.server.clone();
         until("the server's return", bound, || async { server.status().await.ok().map(|_| ()) }).await?;
         self.mark(MarkKind::ServerBack);
-        self.say(Icon::Seen, "the server is back, and serves what it had committed before it decides anew");
+        self.say(Icon::Seen, "the server is back, and serves its committed plan until it makes a new decision");
         let (generation, splits) = self.cast.server.splits().await.unwrap_or_default();
         let whole = !splits.is_empty() && generation >= self.last_generation;
         self.claim("its first plan is neither empty nor older than the last one", whole);
@@ -211,11 +211,11 @@ impl Player<'_> {
     pub(super) async fn restart_edge(&mut self) -> anyhow::Result<()> {
         let stands = self.cast.proxies().into_iter().find(|p| p.name == "edge");
         let Some(edge) = stands else { return Ok(()) };
-        self.say(Icon::Act, "the edge is restarted; there is no server to ask");
+        self.say(Icon::Act, "the edge is restarted while no server is available");
         self.cast.succeed("edge", Duration::from_secs(10))?;
         let (http, host) = (self.http.clone(), self.cast.topology.host.clone());
-        // The predecessor never says this of itself: it has had a server.
-        let from_disk = until("the edge's own word that it serves from disk", Duration::from_secs(20), || async {
+        // The old process never reports this, because it was configured by a server.
+        let from_disk = until("the edge reports that it started from disk", Duration::from_secs(20), || async {
             let said = http.get(format!("http://{}/metrics", edge.admin)).send().await.ok()?.text().await.ok()?;
             said.lines().any(|l| l == "tidegate_edge_booted_from_disk 1").then_some(())
         });
@@ -232,7 +232,7 @@ impl Player<'_> {
     }
 }
 
-/// What stands at a place, by the names of its processes. Probers go on where only answers err.
+/// Describes the affected processes. Probers are not affected when the fault only causes error responses.
 fn in_words(there: &[String], erring: bool) -> String {
     let count = |kind: &str| there.iter().filter(|n| n.starts_with(kind)).count();
     let mut words = format!("{} regions", count("backend"));
@@ -240,12 +240,12 @@ fn in_words(there: &[String], erring: bool) -> String {
         words += &format!(", its {} probers", count("prober"));
     }
     if count("server") > 0 {
-        words += ", a server and a member of the etcd";
+        words += ", a server and an etcd member";
     }
     words
 }
 
-/// What the backends are told for a fault that they show themselves.
+/// The backend command that turns an application-level fault on or off.
 pub(super) fn order_of(fault: Fault, on: bool) -> &'static str {
     match (fault, on) {
         (Fault::Gray, true) => "gray on",

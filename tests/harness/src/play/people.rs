@@ -1,5 +1,4 @@
-//! What people ask for while a story is on: drains and changes of the configuration. Owns asking and waiting; refuses to
-//! count what it does to requests.
+//! Operator actions during a scenario: drains and configuration changes.
 
 use super::splits::{points_moved, step_in_words};
 use super::{Player, provider_of};
@@ -41,23 +40,23 @@ impl Player<'_> {
                     break;
                 }
             }
-            anyhow::ensure!(now_ns() < deadline, "{place} still carries something after {} s", bound.as_secs());
+            anyhow::ensure!(now_ns() < deadline, "{place} still carries traffic after {} s", bound.as_secs());
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let cap = u64::from(self.cast.fleet.rules.share_cap.get());
         let text = format!(
-            "{place} is empty after {steps} steps, the widest of {} percentage points under the cap of {}",
+            "{place} is empty after {steps} steps; the largest moved {} percentage points (cap: {})",
             widest / 100,
             cap / 100
         );
         self.claim(&text, steps >= 2 && widest <= cap);
-        let left = until("the drain's end", bound, || async {
+        let left = until("the drain completes", bound, || async {
             let drains = server.drains().await.ok()?;
             drains.iter().find(|d| d.place == place && d.phase == "done").map(|_| ())
         });
         let done = left.await.is_ok();
         self.mark(MarkKind::Emptied { provider: provider_of(place).to_owned() });
-        self.claim(&format!("{place} sees no new request and its streams have ended or had their grace"), done);
+        self.claim(&format!("{place} receives no new requests, and its streams have ended or their grace period is over"), done);
         Ok(())
     }
 
@@ -86,7 +85,7 @@ impl Player<'_> {
         self.changed_config = true;
         self.mark(MarkKind::LimitsJudged { judged: false });
         self.reload(&fleet, "demo: a wrong health-check path").await?;
-        self.say(Icon::Fault, &format!("every health check now asks for {path} and gets 404"));
+        self.say(Icon::Fault, &format!("every health check now requests {path} and gets 404"));
         Ok(())
     }
 
@@ -95,16 +94,16 @@ impl Player<'_> {
         until("every endpoint seen down", bound, || async {
             let status = server.status().await.ok()?;
             let down = server.endpoints_down().await.ok()?;
-            // Where the edges' requests have spoken first, the senses are doubted and nothing more is called down: what matters is
-            // that people are called and the weights stay.
+            // If the edges' passive checks report first, a mass-failure hold begins and no further endpoints are marked
+            // down. What matters is that the alarm fires and the weights stay.
             let held = |alarm: &String| {
-                ["weights are held", "the weights from before stay"].iter().any(|w| alarm.ends_with(w))
+                ["weights are held", "the earlier weights stay"].iter().any(|w| alarm.ends_with(w))
             };
             let alarmed = status.alarms.iter().any(held);
             (down == n || alarmed).then_some(())
         })
         .await?;
-        self.say(Icon::Seen, "the probers call everything down; the alarm stands");
+        self.say(Icon::Seen, "the probers report everything down; the alarm is firing");
         Ok(())
     }
 
@@ -112,7 +111,7 @@ impl Player<'_> {
         let fleet = self.cast.fleet.clone();
         self.reload(&fleet, "demo: the configuration as shipped").await?;
         self.changed_config = false;
-        self.say(Icon::Act, "the configuration is as it was");
+        self.say(Icon::Act, "the original configuration is restored");
         if self.story == "all-down" {
             self.mark(MarkKind::LimitsJudged { judged: true });
         }
@@ -124,7 +123,7 @@ impl Player<'_> {
         fleet_dir::demand_times(&mut fleet, per_cent);
         self.reload(&fleet, "demo: demand changes").await?;
         let rate = self.cast.options.rate * per_cent / 100;
-        // The anchor cannot shed; more load on it would only slow the machine for all.
+        // The baseline cannot shed, so more load on it would only slow down the host.
         for proxy in self.cast.proxies().into_iter().filter(|p| p.name != ANCHOR) {
             self.cast.pace(&proxy.name, rate).await?;
         }

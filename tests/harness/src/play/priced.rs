@@ -1,4 +1,4 @@
-//! The turns of the stories with prices. Owns acting and telling; refuses to judge: `summary` does.
+//! Steps and narration of the cost scenarios. `summary` evaluates the results.
 
 use super::Player;
 use crate::clock::now_ns;
@@ -18,13 +18,13 @@ use tidegate_api::{CostExplanation, CostFeeds};
 use tidegate_domain::{Bps, Millis, PicoDollars};
 
 const PATIENCE: Duration = Duration::from_secs(20);
-/// What Azure gives a spot machine, in seconds.
+/// Azure's eviction notice for a spot instance, in seconds.
 const NOTICE: u64 = 30;
-/// A refusal whose numbers creep is told so often.
+/// Minimum interval between narrations of a refusal whose figures keep changing.
 const AGAIN_NS: u64 = 7_000_000_000;
 
 impl Player<'_> {
-    /// Plays it while the rulings are followed.
+    /// Runs a scenario while narrating cost decisions.
     pub(crate) async fn play_priced(&mut self, story: &Story) {
         let (server, feed, timeline) = (self.cast.server.clone(), self.cast.feed.clone(), self.timeline);
         tokio::select! {
@@ -35,7 +35,7 @@ impl Player<'_> {
     }
 
     fn props(&mut self) -> Result<&mut Props> {
-        self.props.as_mut().context("this cast has no feeds")
+        self.props.as_mut().context("this deployment has no feeds")
     }
 
     pub(super) async fn turn(&mut self, turn: &Turn) -> Result<()> {
@@ -43,16 +43,16 @@ impl Player<'_> {
             Turn::Priced => {
                 let fresh = |all: &CostFeeds| all.pools.iter().all(|pool| !pool.stale);
                 let asked = || async { self.cast.server.get("/v1/cost/feeds").await.ok().filter(fresh) };
-                until("every pool has fresh figures", PATIENCE, asked).await?;
+                until("every pool has fresh data", PATIENCE, asked).await?;
             }
             Turn::Azure(1) => {
                 set_spot(&self.props()?.feeds, "azure", 1);
-                self.say(Icon::Act, "Azure's spot price is back to the usual");
+                self.say(Icon::Act, "Azure's spot price is back to normal");
             }
             Turn::Azure(times) => {
                 set_spot(&self.props()?.feeds, "azure", *times);
                 self.mark(MarkKind::Spiked);
-                self.say(Icon::Fault, &format!("Azure's spot price is {times} times the usual"));
+                self.say(Icon::Fault, &format!("Azure's spot price is {times} times normal"));
             }
             Turn::Left => {
                 let left = || async {
@@ -62,7 +62,7 @@ impl Player<'_> {
                         .into_iter()
                         .find(|s| s.class == CLASS && !s.shares.is_empty() && !s.shares.contains_key(POOL))
                 };
-                until("the class leaves the dear pool", Duration::from_secs(120), left).await?;
+                until("the class leaves the expensive pool", Duration::from_secs(120), left).await?;
             }
             Turn::Show(words) => self.timeline.block(&self.tidegate(words).await?),
             Turn::Storm(seconds) => self.storm(seconds).await?,
@@ -71,7 +71,7 @@ impl Player<'_> {
             Turn::Explained => {
                 let id = self.props()?.decision;
                 let explained = self.tidegate(&format!("explain decision {id}")).await?;
-                // Its tables have a line for every class and place, and every vote.
+                // Omit the tables, which have a line for every class, region and vote.
                 let head = explained.lines().take_while(|line| line.starts_with("decision") || line.starts_with("  "));
                 self.timeline.block(&head.chain(["…"]).collect::<Vec<_>>().join("\n"));
                 self.timeline.block(&self.tidegate(&format!("replay {id}")).await?);
@@ -105,7 +105,7 @@ impl Player<'_> {
                 self.mark(MarkKind::Evicted { endpoint });
             } else {
                 self.props()?.feeds.evict(&endpoint, Millis(NOTICE * 1_000));
-                self.say(Icon::Fault, &format!("{endpoint} gets notice"));
+                self.say(Icon::Fault, &format!("{endpoint} receives an eviction notice"));
                 self.mark(MarkKind::Noticed { endpoint });
             }
         }
@@ -156,14 +156,14 @@ impl Player<'_> {
             &format!("first commit on {} in {}", heir.name, heir.region.name),
         );
         let told = cell
-            .wait_for("the promotion is told", |line| line.last_promotion.as_ref().is_some_and(|p| p.to == heir.name));
+            .wait_for("the promotion is reported", |line| line.last_promotion.as_ref().is_some_and(|p| p.to == heir.name));
         let (promotion, evidence) = (told.await?.last_promotion, Evidence::gather(cell, load).await?);
         Outcome { fault_ns: self.zero_ns, promotion, evidence, ..Outcome::default() }
             .write(&self.cast.options.runs, PAYROLL)
     }
 }
 
-/// Writes every ruling down. Tells every move, and of [`CLASS`] the refusals and shares too.
+/// Records every cost decision. Narrates every move, plus the refusals and shares of [`CLASS`].
 async fn follow(server: &Server, feed: &Feed, timeline: &Timeline) -> Infallible {
     let (mut last, mut stood, mut told_ns) = (BTreeMap::new(), String::new(), 0);
     loop {
@@ -192,7 +192,7 @@ async fn follow(server: &Server, feed: &Feed, timeline: &Timeline) -> Infallible
                 .filter(|r| r.share_bps > 0)
                 .map(|r| format!("{} {}, ", r.region, Bps::clamped(r.share_bps.into())));
             let stands = format!(
-                "{who}: {}{} an hour",
+                "{who}: {}{} per hour",
                 shares.collect::<String>(),
                 PicoDollars(i128::from(hourly_micros) * 1_000_000)
             );

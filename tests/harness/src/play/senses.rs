@@ -1,5 +1,4 @@
-//! What the senses say while a story is on: whether anything is accused that lives. Owns the reading of the probers'
-//! counters and words; refuses to act.
+//! Checks for false positives during a scenario, using the probers' counters and logs.
 
 use super::Player;
 use crate::network::stands_at;
@@ -7,16 +6,17 @@ use crate::timeline::Icon;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Probes of all probers by result.
+/// Probe counts by result, summed over all probers.
 type Probes = BTreeMap<String, u64>;
 
-/// What became of the probes of some time.
+/// Probe results over an interval.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Told {
     good: u64,
-    /// Word and number of those that say ill of a target.
+    /// Result and count of probes that found a target unhealthy.
     failed: Vec<(String, u64)>,
-    /// Not begun, or thrown away: they say nothing of a target, only of a busy machine or a way that was not known yet.
+    /// Skipped or discarded probes. These indicate a busy host or a path not yet measured, and say nothing about the
+    /// target.
     left_out: u64,
 }
 
@@ -33,7 +33,7 @@ impl Told {
         told
     }
 
-    /// Nearly all were made, and all that were made found their target well.
+    /// Whether nearly all probes ran and none of them failed.
     fn well(&self) -> bool {
         self.failed.is_empty() && self.good > 20 * self.left_out
     }
@@ -41,7 +41,7 @@ impl Told {
 
 impl std::fmt::Display for Told {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(out, "{} probes found their targets well, ", self.good)?;
+        write!(out, "{} probes succeeded, ", self.good)?;
         match self.failed.is_empty() {
             true => write!(out, "none failed")?,
             false => {
@@ -51,13 +51,13 @@ impl std::fmt::Display for Told {
         }
         match self.left_out {
             0 => Ok(()),
-            some => write!(out, ", {some} were left out by their probers"),
+            some => write!(out, ", {some} were skipped"),
         }
     }
 }
 
 impl Player<'_> {
-    /// For so long nothing is accused: no verdict, no failed probe, no lost member.
+    /// Checks that for `time` there is no down verdict, failed probe or lost member.
     pub(super) async fn all_is_well(&mut self, time: Duration) -> anyhow::Result<()> {
         let (before, lost) = (self.probes().await?, self.lost_members()?.len());
         let since = crate::clock::now_ns();
@@ -67,16 +67,16 @@ impl Player<'_> {
         let told = Told::of(&diff);
         self.claim(&format!("{told} in {} s", time.as_secs()), told.well());
         let accused = self.cast.feed.accused(since);
-        self.claim(&words("nothing is accused while all is well", &accused), accused.is_empty());
+        self.claim(&words("nothing is marked unhealthy while everything is up", &accused), accused.is_empty());
         let status = self.cast.server.status().await?;
         let unwell: Vec<String> = status.unwell.iter().map(|u| format!("{} {}", u.what, u.health)).collect();
-        self.claim(&words("the server calls nothing unwell", &unwell), unwell.is_empty() && status.alarms.is_empty());
+        self.claim(&words("the server reports nothing as unhealthy", &unwell), unwell.is_empty() && status.alarms.is_empty());
         let now = self.lost_members()?.len() - lost;
-        self.claim(&format!("{now} members were called lost"), now == 0);
+        self.claim(&format!("{now} members were reported lost"), now == 0);
         Ok(())
     }
 
-    /// Since the fault nothing was accused but what failed, and no member that lives.
+    /// Checks that, since the fault, only the failed locations and members were reported unhealthy.
     pub(super) fn only_the_dead(&mut self) -> anyhow::Result<()> {
         let dead: BTreeSet<String> = self.failing.iter().map(|(_, p)| p.clone()).collect();
         let of_dead = |name: &String| {
@@ -85,15 +85,15 @@ impl Player<'_> {
         };
         let mut accused = self.cast.feed.accused(self.zero_ns);
         accused.retain(|name| !of_dead(name));
-        self.claim(&words("nothing is accused but what is dead", &accused), accused.is_empty());
+        self.claim(&words("only what failed is marked unhealthy", &accused), accused.is_empty());
         let place = |name: &String| self.cast.topology.vantages.iter().find(|v| v.name == *name).map(|v| &v.place);
         let gone = |name: &String| place(name).is_some_and(|at| dead.iter().any(|p| stands_at(at, p)));
         let lost = self.lost_members()?;
         let living: Vec<String> =
             lost.iter().filter(|(_, who)| !gone(who)).map(|(by, who)| format!("{who} by {by}")).collect();
-        self.claim(&words("no member that lives is called lost", &living), living.is_empty());
+        self.claim(&words("no live member is reported lost", &living), living.is_empty());
         let told = lost.len() - living.len();
-        self.say(Icon::Note, &format!("dead members were called lost {told} times"));
+        self.say(Icon::Note, &format!("dead members were reported lost {told} times"));
         Ok(())
     }
 
@@ -108,7 +108,7 @@ impl Player<'_> {
         Ok(all)
     }
 
-    /// Who called whom lost, by the words of all probers since their start.
+    /// Every (observer, lost member) pair in the probers' logs since they started.
     fn lost_members(&self) -> anyhow::Result<Vec<(String, String)>> {
         let mut all = Vec::new();
         for vantage in &self.cast.topology.vantages {
@@ -120,10 +120,10 @@ impl Player<'_> {
 }
 
 fn words(held: &str, but: &[String]) -> String {
-    if but.is_empty() { held.to_owned() } else { format!("{held}: but {}", but.join(", ")) }
+    if but.is_empty() { held.to_owned() } else { format!("{held}, except {}", but.join(", ")) }
 }
 
-/// Counts by result out of a prober's metrics.
+/// Parses probe counts by result from a prober's metrics.
 fn probes_of(text: &str) -> impl Iterator<Item = (String, u64)> {
     text.lines().filter_map(|line| {
         let (result, count) = line.strip_prefix("tidegate_prober_probes_total{result=\"")?.split_once("\"} ")?;
@@ -131,7 +131,7 @@ fn probes_of(text: &str) -> impl Iterator<Item = (String, u64)> {
     })
 }
 
-/// Names of the members that a prober's log calls lost.
+/// Names of the members that a prober's log reports as lost.
 fn lost_in(log: &str) -> impl Iterator<Item = String> {
     let lost = log.lines().filter(|l| l.contains("no path to member"));
     lost.filter_map(|l| Some(l.split_once("name=")?.1.split_whitespace().next()?.to_owned()))
@@ -156,7 +156,7 @@ mod tests {
         assert!(late.well());
         assert_eq!(
             late.to_string(),
-            "8644 probes found their targets well, none failed, 18 were left out by their probers"
+            "8644 probes succeeded, none failed, 18 were skipped"
         );
         assert!(!told(&[("ok", 8_644), ("connect", 1)]).well());
         assert!(!told(&[("ok", 100), ("voided", 5)]).well(), "a prober that hardly probes proves nothing");
@@ -164,7 +164,7 @@ mod tests {
     }
     #[test]
     fn what_does_not_hold_is_named() {
-        assert_eq!(words("all is well", &[]), "all is well");
-        assert_eq!(words("all is well", &["a".into(), "b".into()]), "all is well: but a, b");
+        assert_eq!(words("all healthy", &[]), "all healthy");
+        assert_eq!(words("all healthy", &["a".into(), "b".into()]), "all healthy, except a, b");
     }
 }

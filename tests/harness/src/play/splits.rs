@@ -1,10 +1,10 @@
-//! Two plans beside each other: what moved, and whether all is back. Owns the comparison; refuses to ask for a plan.
+//! Compares two plans to find what moved and whether the original split is restored.
 
 use super::provider_of;
 use crate::server_api::Split;
 use std::collections::BTreeSet;
 
-/// Whether each first share is there again, to nine tenths.
+/// Whether every region has at least 90% of its original share.
 pub(super) fn covers(now: &[Split], original: &[Split]) -> bool {
     original.iter().all(|o| {
         let found = now.iter().find(|n| n.class == o.class && n.group == o.group);
@@ -15,7 +15,7 @@ pub(super) fn covers(now: &[Split], original: &[Split]) -> bool {
     })
 }
 
-/// The most that any class was moved by between two plans, in basis points.
+/// The largest shift of any class between two plans, in basis points.
 pub(super) fn points_moved(before: &[Split], after: &[Split]) -> u64 {
     let gained = |a: &Split| {
         let b = before.iter().find(|b| b.class == a.class && b.group == a.group)?;
@@ -25,7 +25,7 @@ pub(super) fn points_moved(before: &[Split], after: &[Split]) -> u64 {
     after.iter().filter_map(gained).max().unwrap_or(0)
 }
 
-/// `payroll/eu at de: aws 60 → 26 %`, of the class that moved most.
+/// Describes the class that moved most, for example `payroll/eu at de: aws 60 → 26 %`.
 pub(super) fn step_in_words(before: &[Split], after: &[Split]) -> String {
     let sum = |s: &Split, p: &str| s.shares.iter().filter(|(r, _)| provider_of(r) == p).map(|(_, b)| *b).sum::<u64>();
     let mut best: Option<(u64, String)> = None;

@@ -79,7 +79,7 @@ pub(crate) fn steps() -> Vec<Step> {
     ]
 }
 
-/// Starts the clusters side by side, with their first pods ready, and attaches them to the cast.
+/// Starts the clusters concurrently, waits for their first pods, and attaches them to the test deployment.
 pub(crate) async fn start_clusters(cast: &mut Cast, timeline: &Timeline) -> Result<Vec<Cluster>> {
     timeline.say(Icon::Note, "starting three real Kubernetes control planes; their nodes, pods and gateways are fakes");
     let manifests = DEPLOYMENTS.map(|name| workload_manifest(Cluster::NAMESPACE, name, DATA_PORT)).join("---\n");

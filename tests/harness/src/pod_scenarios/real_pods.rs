@@ -36,7 +36,7 @@ pub(crate) fn skipped_row(runs: &Path) -> Option<StoryRow> {
     Some(StoryRow { name: PODS_MOVE.to_owned(), measures: Measures::default(), anchor: None, skipped, broken: vec![] })
 }
 
-/// Plays the scenario and leaves it running. Returns none where the machine cannot run it.
+/// Runs the scenario and leaves it running. Returns `None` if this host cannot run it.
 pub(crate) async fn play<'a>(usual: &Options, timeline: &'a Timeline) -> Result<Option<Player<'a>>> {
     let on_loopback = usual.loopback.then(|| "real pods need network namespaces, not --loopback".to_owned());
     if let Some(reason) = on_loopback.or_else(real_node::unsupported) {

@@ -1,7 +1,6 @@
-//! The shell: a TUN device per site and one thread that reads, waits and writes.
+//! The relay's I/O: one TUN device per site, and one thread that forwards packets until the [`Relay`] is dropped.
 //!
-//! Owns descriptors and the thread, which ends with the [`Relay`]. A device is made here and may be moved into another
-//! namespace: its descriptor stays here.
+//! A device may be moved into another namespace while its descriptor stays here.
 
 use super::queue::{Counts, Delays, Queue};
 use anyhow::Context;
@@ -15,10 +14,10 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio_tun::Tun;
 
-/// The largest packet: no device here has a larger MTU than 1,500.
+/// Packet buffer size. No device has an MTU above 1,500.
 const PACKET_MAX: usize = 2_048;
 
-/// One site's end.
+/// A site's attachment to the relay.
 #[derive(Debug, Clone)]
 pub(crate) struct Wire {
     /// Name of the device, 15 bytes at most.
@@ -37,7 +36,8 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    /// Makes the devices and starts the thread. Needs root. The same `seed` and the same packets lose the same.
+    /// Creates the devices and starts the thread. Needs root. Loss is deterministic for a given `seed` and packet
+    /// sequence.
     pub(crate) fn open(wires: &[Wire], delays: Delays, seed: u64) -> anyhow::Result<Self> {
         let mut sites = BTreeMap::new();
         for (i, wire) in wires.iter().enumerate() {
@@ -46,7 +46,7 @@ impl Relay {
         let queue = Arc::new(Mutex::new(Queue::new(sites, delays, seed)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let devices = {
-            // A device is known to the reactor that stands when it is made.
+            // A device registers with the reactor that is current when it is created.
             let _reactor = runtime.enter();
             wires.iter().map(|w| device(&w.device).map(Arc::new)).collect::<anyhow::Result<Vec<_>>>()?
         };
@@ -63,12 +63,12 @@ impl Relay {
         Ok(Self { queue, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// From now on so many of 10,000 UDP packets are lost.
+    /// Sets UDP packet loss, in basis points.
     pub(crate) fn set_loss(&self, bps: u32) {
         lock(&self.queue).set_loss(bps);
     }
 
-    /// What was counted so far.
+    /// Packet counters so far.
     pub(crate) fn counts(&self) -> Counts {
         lock(&self.queue).counts
     }
@@ -93,18 +93,19 @@ fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
     queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Reads from every device and writes what is due, for ever.
+/// Reads from every device and writes packets as they become due. Never returns.
 async fn carry(devices: &[Arc<Tun>], queue: &Arc<Mutex<Queue>>) {
     let (start, came) = (Instant::now(), Arc::new(Notify::new()));
     let now = move || u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
-    // A task each: within one, the first busy device would use up its turn, and the others would never be read.
+    // One task per device. In a shared task, the first busy device would use up the scheduling budget and starve the
+    // others.
     let _readers: JoinSet<()> =
         devices.iter().map(|device| read(Arc::clone(device), Arc::clone(queue), Arc::clone(&came), now)).collect();
     loop {
         loop {
             let next = lock(queue).due(now());
             let Some((site, packet)) = next else { break };
-            // A device whose namespace has gone takes nothing: as if the packet were lost.
+            // If the device's namespace is gone, treat the packet as lost.
             if let Some(device) = devices.get(site) {
                 let _ = device.try_send(&packet);
             }
@@ -128,7 +129,7 @@ async fn read(device: Arc<Tun>, queue: Arc<Mutex<Queue>>, came: Arc<Notify>, now
     loop {
         match device.recv(&mut packet).await {
             Ok(length) => lock(&queue).take(&packet[..length], now()),
-            // The device has gone with its namespace, or is not up yet: neither comes back by asking at once.
+            // The device is not up yet or its namespace is gone. Back off rather than spin.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
         came.notify_one();

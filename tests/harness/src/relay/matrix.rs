@@ -1,37 +1,34 @@
-//! Round trips between places, from a CSV: the first row and the first column name places, cells are milliseconds.
-//!
-//! Owns the file's form, which is that of the simulator's scenarios; refuses cells that are no time and places that it
-//! does not hold.
+//! Parses a CSV of round-trip times in milliseconds, with location names in the first row and column. The simulator's
+//! scenarios use the same format.
 
 use anyhow::{Context, ensure};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-/// The longest round trip that is taken: a longer one is a slip of the pen.
+/// Longest accepted round trip. Anything above is assumed to be a typo.
 const LONGEST_MS: f64 = 10_000.0;
 
-/// Round trips by pair of places.
+/// Round-trip times by pair of locations.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Matrix {
-    /// As errors name it.
+    /// File name for error messages.
     file: String,
     trips: BTreeMap<(String, String), f64>,
 }
 
 impl Matrix {
-    /// Reads the file.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
         let file = path.display().to_string();
         let text = std::fs::read_to_string(path).with_context(|| file.clone())?;
         Self::parse(&file, &text)
     }
 
-    /// `file` is named in errors. Lines that begin with `#` are left out. A name that stands twice means its first
-    /// row and column.
+    /// Parses `text`, naming `file` in errors. Lines starting with `#` are skipped. For a duplicate name, the first row
+    /// and column are used.
     pub(crate) fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
         let mut lines = text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty() && !l.starts_with('#'));
-        let (_, head) = lines.next().with_context(|| format!("{file}: no row names the places"))?;
+        let (_, head) = lines.next().with_context(|| format!("{file}: missing header row with location names"))?;
         let head: Vec<&str> = head.split(',').map(str::trim).collect();
         let mut trips = BTreeMap::new();
         for (n, line) in lines {
@@ -39,7 +36,7 @@ impl Matrix {
             let (n, from) = (n + 1, cells[0]);
             ensure!(
                 cells.len() == head.len(),
-                "{file} line {n} (`{from}`): {} cells under {} names: give every place one",
+                "{file} line {n} (`{from}`): {} cells, but the header has {}: give every location a value",
                 cells.len(),
                 head.len()
             );
@@ -53,7 +50,7 @@ impl Matrix {
         Ok(Self { file: file.to_owned(), trips })
     }
 
-    /// Half of the round trip between two places, whichever way it stands there.
+    /// Half the round trip between two locations, looked up in either direction.
     pub(crate) fn one_way(&self, from: &str, to: &str) -> anyhow::Result<Duration> {
         let trip = |a: &str, b: &str| self.trips.get(&(a.to_owned(), b.to_owned()));
         let ms = trip(from, to).or_else(|| trip(to, from)).with_context(|| {

@@ -1,8 +1,7 @@
-//! The machine: packets in, packets out when their time has come. No device, no clock, no randomness but what it was
-//! given.
+//! The relay's delay queue, a deterministic state machine without I/O or a clock.
 //!
-//! Owns the order (a link never overtakes itself, whatever the jitter), the loss and the bound of the queue; what does
-//! not fit is dropped and counted.
+//! Packets on one link are never reordered, whatever the jitter. Packets that do not fit in the queue are dropped and
+//! counted.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -10,47 +9,45 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-/// Packets that wait at most: two seconds of a network far busier than any stage.
+/// Queue capacity: two seconds of traffic on a network far busier than any test.
 const WAITING_MAX: usize = 65_536;
 const UDP: u8 = 17;
 
-/// One way between sites, by their numbers. A pair that is not named is not late.
+/// One-way delays between sites, by index. Pairs that are not listed have no delay.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Delays {
-    /// From, to → one way.
+    /// (from, to) → one-way delay.
     pub ways: BTreeMap<(usize, usize), Duration>,
-    /// Up to so much more in per cent of the way, drawn for each packet anew.
+    /// Maximum extra delay as a percentage of the link's delay, drawn per packet.
     pub jitter_per_cent: u32,
 }
 
-/// What became of packets; all only rise.
+/// Monotonic packet counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Counts {
-    /// Taken from a site.
+    /// Packets received from sites.
     pub taken: u64,
     /// UDP packets among them.
     pub udp: u64,
-    /// UDP packets lost on purpose.
+    /// UDP packets dropped to emulate loss.
     pub lost: u64,
-    /// Packets for nobody here, or of no kind that is known.
+    /// Packets with an unknown address or format.
     pub astray: u64,
-    /// Packets that found the queue full.
+    /// Packets dropped because the queue was full.
     pub overflow: u64,
 }
 
-/// The queue.
 #[derive(Debug)]
 pub(crate) struct Queue {
     sites: BTreeMap<Ipv4Addr, usize>,
     delays: Delays,
-    /// UDP packets that are lost, of 10,000.
+    /// UDP packet loss, in basis points.
     loss_bps: u32,
     rng: StdRng,
-    /// By the time at which they are due, in ns, and the order in which they came.
+    /// Keyed by due time in ns, then arrival order.
     waiting: BTreeMap<(u64, u64), (usize, Vec<u8>)>,
-    /// When the last packet of a link is due.
+    /// Due time of each link's latest packet.
     last: BTreeMap<(usize, usize), u64>,
-    /// What was counted.
     pub counts: Counts,
 }
 
@@ -60,12 +57,12 @@ impl Queue {
         Self { sites, delays, loss_bps: 0, rng: StdRng::seed_from_u64(seed), waiting, last, counts }
     }
 
-    /// From now on so many of 10,000 UDP packets are lost.
+    /// Sets UDP packet loss, in basis points.
     pub(crate) fn set_loss(&mut self, bps: u32) {
         self.loss_bps = bps;
     }
 
-    /// Takes a packet at `now` (ns).
+    /// Enqueues a packet at `now` (ns).
     pub(crate) fn take(&mut self, packet: &[u8], now: u64) {
         self.counts.taken += 1;
         let Some((from, to, udp)) = self.ends(packet) else {
@@ -93,9 +90,9 @@ impl Queue {
         self.waiting.insert((due, self.counts.taken), (to, packet.to_vec()));
     }
 
-    /// Site of the sender, site of the receiver, whether it is UDP.
+    /// Returns the source site, the destination site, and whether the packet is UDP.
     fn ends(&self, packet: &[u8]) -> Option<(usize, usize, bool)> {
-        // An IPv4 header has 20 bytes at least; nothing else is sent here on purpose.
+        // Only IPv4 is expected, and its header has at least 20 bytes.
         let head: &[u8; 20] = packet.first_chunk()?;
         if head[0] >> 4 != 4 {
             return None;
@@ -104,7 +101,7 @@ impl Queue {
         Some((*self.sites.get(&at(12))?, *self.sites.get(&at(16))?, head[9] == UDP))
     }
 
-    /// The next packet whose time has come: site and bytes.
+    /// Dequeues the next due packet, with its destination site.
     pub(crate) fn due(&mut self, now: u64) -> Option<(usize, Vec<u8>)> {
         let first = self.waiting.first_entry().filter(|e| e.key().0 <= now)?;
         Some(first.remove())

@@ -1,4 +1,4 @@
-//! The matrix as a file, and the queue without devices.
+//! Tests the latency matrix parser and the delay queue, without devices.
 
 use super::queue::Queue;
 use super::{Delays, Matrix};
@@ -58,7 +58,7 @@ fn jitter_delays_and_never_overtakes() {
         q.take(&packet(1, 3, 17, mark), u64::from(mark) * MS / 10);
     }
     let out = drain(&mut q);
-    assert!(out.iter().map(|o| o.2).eq(0..200), "in the order in which they came");
+    assert!(out.iter().map(|o| o.2).eq(0..200), "packets keep their order");
     assert!(out.iter().all(|(at, _, mark)| (100 * MS..=140 * MS).contains(&(at - u64::from(*mark) * MS / 10))));
     let latest = out.iter().map(|(at, _, mark)| at - u64::from(*mark) * MS / 10).max();
     assert!(latest > Some(110 * MS), "nothing jittered: {latest:?}");
@@ -99,7 +99,7 @@ fn a_matrix_gives_half_a_round_trip_either_way() {
     let m = Matrix::parse("x.csv", &text).expect("matrix");
     assert_eq!(m.one_way("a", "b").expect("way"), Duration::from_millis(44));
     assert_eq!(m.one_way("b", "a").expect("way"), Duration::from_micros(45_250));
-    assert_eq!(m.one_way("a", "a").expect("way"), Duration::from_millis(1), "a name twice means its first column");
+    assert_eq!(m.one_way("a", "a").expect("way"), Duration::from_millis(1), "a duplicate name uses its first column");
     let half = Matrix::parse("x.csv", "origin,b\na,10\n").expect("matrix");
     assert_eq!(half.one_way("b", "a").expect("way"), Duration::from_millis(5));
 }
@@ -107,13 +107,13 @@ fn a_matrix_gives_half_a_round_trip_either_way() {
 #[test]
 fn a_bad_matrix_says_where_and_what_to_do() {
     let said = |text: &str| format!("{:#}", Matrix::parse("x.csv", text).expect_err("must be refused"));
-    assert!(said("").contains("x.csv: no row names the places"));
+    assert!(said("").contains("x.csv: missing header row"));
     let cell = said("# c\norigin,a,b\na,1,x\n");
     assert!(cell.contains("x.csv line 3 (`a`), column `b`: `x` is not 0 to"), "{cell}");
     for bad in ["-1", "nan", "inf", "10001", ""] {
         assert!(said(&format!("origin,a\na,{bad}\n")).contains("is not 0 to"), "{bad}");
     }
-    assert!(said("origin,a,b\na,1\n").contains("2 cells under 3 names"));
+    assert!(said("origin,a,b\na,1\n").contains("2 cells, but the header has 3"));
     let m = Matrix::parse("x.csv", "origin,a\na,1\n").expect("matrix");
     let far = format!("{:#}", m.one_way("a", "aws/x").expect_err("unknown"));
     assert!(far.contains("no round trip from `a` to `aws/x`") && far.contains("--link-name"), "{far}");

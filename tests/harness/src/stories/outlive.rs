@@ -1,26 +1,26 @@
-//! The stories of a control plane that outlives its own cloud: three servers and three members of an etcd, one of each in
-//! every provider.
+//! Scenarios in which the control plane survives the loss of its own provider. They use three servers and three etcd
+//! members, one of each per provider.
 
 use super::{Fault, RAMP, Step, Story, VERDICT, s};
 use std::time::Duration;
 
-/// The provider that holds the server that drives and carries most of the traffic.
+/// The provider that hosts the leader and carries most of the traffic.
 const HOME: &str = "aws";
-/// Patience for another server to drive.
+/// Time allowed for another server to become leader.
 const TAKEOVER: Duration = Duration::from_secs(10);
 
-/// The ways in which a whole cloud dies.
+/// Failure modes of a whole provider.
 pub(crate) const WAYS: [Fault; 4] = [Fault::Refused, Fault::Hung, Fault::BlackHoled, Fault::Erring];
 
-/// The cloud dies that holds the server that drives, and the leader of the store if `store_leads`.
+/// An outage of the provider that hosts the leader and, if `store_leads`, the etcd leader.
 pub(crate) fn dead_cloud(way: Fault, store_leads: bool) -> Story {
     let headline = match way {
-        Fault::Refused => "The cloud dies in which the driving server stands: every process is gone",
-        Fault::Hung => "The cloud hangs in which the driving server stands: nothing answers",
+        Fault::Refused => "The leader's cloud dies: every process is gone",
+        Fault::Hung => "The leader's cloud hangs: nothing responds",
         Fault::Erring => {
-            "The cloud errs in which the driving server stands: 503 to requests, resets to servers and store"
+            "The leader's cloud returns errors: 503 for requests, resets for the server and store"
         }
-        _ => "The cloud falls silent in which the driving server stands: every packet is dropped",
+        _ => "The leader's cloud is black-holed: every packet is dropped",
     };
     let steps = vec![
         Step::DriveFrom { provider: HOME, store_leads },
@@ -41,7 +41,7 @@ pub(crate) fn dead_cloud(way: Fault, store_leads: bool) -> Story {
 /// Name of [`dead_cloud`].
 pub(crate) const DEAD_CLOUD: &str = "server-in-dead-cloud";
 
-/// The server that drives is killed, and nothing else is wrong.
+/// The leader is killed while everything else is healthy.
 pub(crate) fn dead_driver() -> Story {
     let steps = vec![
         Step::DriveFrom { provider: HOME, store_leads: false },
@@ -54,7 +54,7 @@ pub(crate) fn dead_driver() -> Story {
     ];
     Story {
         name: DEAD_DRIVER,
-        headline: "The server that drives is killed: another one does, and nobody notices",
+        headline: "The leader is killed: another server takes over, and no request fails",
         short: false,
         steps,
     }
@@ -63,19 +63,19 @@ pub(crate) fn dead_driver() -> Story {
 /// Name of [`dead_driver`].
 pub(crate) const DEAD_DRIVER: &str = "driver-killed";
 
-/// Every server and every member of the store is renewed, one after the other.
+/// Every server and etcd member is restarted in turn.
 pub(crate) fn rolling_upgrade() -> Story {
     let steps = vec![
         Step::DriveFrom { provider: HOME, store_leads: true },
         Step::Before,
-        Step::Act("every member of the etcd and every server is renewed, one after the other"),
+        Step::Act("every etcd member and every server is restarted in turn"),
         Step::RenewAll,
         Step::Watch(s(3)),
         Step::SharesSame,
     ];
     Story {
         name: ROLLING_UPGRADE,
-        headline: "All servers and all members of their store are renewed under load: nobody notices",
+        headline: "All servers and etcd members are restarted under load: no request fails",
         short: false,
         steps,
     }

@@ -1,6 +1,5 @@
-//! A place that ails behind a health path that is well: how soon its weight fell, and what was lost until then.
-//!
-//! Owns these counts. Weights are taken from what the server said, requests from the generator's and the backends' lines.
+//! Measures a degraded region that passes health checks: how soon its weight fell and how many requests failed
+//! meanwhile. Weights come from the server's records, and requests from the generator's and backends'.
 
 use super::Run;
 use super::span::StorySpan;
@@ -8,13 +7,13 @@ use crate::clock::ms_between;
 use crate::raw::{Outcome, ServerLine};
 use crate::shape::Ailing;
 
-/// From so long after the fault on nothing but probes may reach the place.
+/// Time after the fault from which only probes may reach the region.
 const EMPTY_BY_NS: u64 = 15_000_000_000;
-/// Requests are judged until the place is empty, and so long after.
+/// Failures are counted until this long after the region is empty.
 const AFTER_NS: u64 = 30_000_000_000;
 
 impl Run {
-    /// None where no place ails in the story.
+    /// Returns `None` if the scenario has no degraded region.
     pub(super) fn ailing(&self, story: &StorySpan, mine: impl Fn(&str) -> bool, steered: bool) -> Option<Ailing> {
         let (region, (from, to)) = (story.ailing.as_deref()?, story.span());
         let until = story.repaired.unwrap_or(to);
@@ -64,7 +63,7 @@ impl Run {
         Some(out)
     }
 
-    /// When the region was said to have which weight, within the story.
+    /// The region's recorded weights during the scenario, with their times.
     fn weights(&self, region: &str, begin: u64, end: u64) -> Vec<(u64, u64)> {
         let of = |line: &ServerLine| match line {
             ServerLine::Weight { t_ns, region: r, bps } if r == region => Some((*t_ns, *bps)),
@@ -74,7 +73,7 @@ impl Run {
     }
 }
 
-/// Microseconds; None of fewer than a hundred.
+/// The p99 in microseconds, or `None` with fewer than 100 samples.
 fn p99_us(mut times: Vec<u64>) -> Option<u64> {
     times.sort_unstable();
     let at = (times.len() * 99).div_ceil(100).checked_sub(1)?;

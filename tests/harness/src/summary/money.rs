@@ -1,4 +1,4 @@
-//! What money and evictions did in a story.
+//! Measures cost-driven moves and evictions in a scenario.
 
 use super::Run;
 use super::span::StorySpan;
@@ -8,7 +8,7 @@ use crate::raw::{Served, ServerLine};
 use crate::shape::{Money, Storm};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Over so long a load is counted.
+/// Window over which load is counted.
 const SPAN_NS: u64 = 5_000_000_000;
 
 impl Run {
@@ -17,7 +17,7 @@ impl Run {
         self.served.iter().filter(move |s| (from..to).contains(&s.t_ns)).filter(there)
     }
 
-    /// None where nothing was ruled.
+    /// Returns `None` if there were no cost decisions.
     pub(super) fn money(&self, story: &StorySpan) -> Option<Money> {
         let (mut m, mut moving, (_, end)) = (Money::default(), BTreeMap::new(), story.span());
         let mut arrived = false;
@@ -56,7 +56,7 @@ impl Run {
         Some(m)
     }
 
-    /// None where no machine was evicted.
+    /// Returns `None` if no instance was evicted.
     pub(super) fn storm(&self, story: &StorySpan) -> Option<Storm> {
         let (first, last, end) = (*story.noticed.values().min()?, *story.evicted.values().max()?, story.end?);
         let regions = &self.facts.topology.regions;
@@ -69,7 +69,7 @@ impl Run {
         let load =
             |region: &str, until: u64| self.served_in(region, until.saturating_sub(SPAN_NS), until).count() as u64;
         let gains: Vec<u64> = regions.iter().map(|r| load(&r.name, end).saturating_sub(load(&r.name, first))).collect();
-        // A fifth is left for chance: a few machines get a few hundred requests, by weights that are odds.
+        // Allow 20% for randomness: a few instances get a few hundred requests by weighted random choice.
         let spared = machines.saturating_sub(story.noticed.len() as u64);
         let limit = |milli_rps: u64| milli_rps * (SPAN_NS / 1_000_000_000) / 1_000 * 6 / 5;
         let over = |from: &u64| {

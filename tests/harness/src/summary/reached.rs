@@ -1,6 +1,5 @@
-//! Who reached what it should not have: tries at the dead, requests at the drained, resources that were gone.
-//!
-//! Owns these counts, from the proxies' own statistics, the backends' lines and the subscribers' lines.
+//! Counts what should not have happened: attempts to failed providers, requests to drained ones, and stale or missing
+//! resources.
 
 use super::Run;
 use super::span::StorySpan;
@@ -9,7 +8,7 @@ use crate::raw::Tries;
 use crate::shape::Measures;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a counter grew over readings in order. One that falls belongs to a process that was started anew.
+/// Total increase of a counter over ordered readings. A decrease means that the process restarted.
 fn growth(readings: &[&Tries], count: impl Fn(&Tries) -> u64) -> u64 {
     let step = |pair: &[&Tries]| {
         let (was, now) = (count(pair[0]), count(pair[1]));
@@ -19,7 +18,7 @@ fn growth(readings: &[&Tries], count: impl Fn(&Tries) -> u64) -> u64 {
 }
 
 impl Run {
-    /// Tries at the dead providers, before and after each proxy's acknowledgement.
+    /// Counts attempts to the failed providers, before and after each proxy's acknowledgement.
     pub(super) fn count_tries(&self, m: &mut Measures, story: &StorySpan, mine: impl Fn(&str) -> bool) {
         let (from, end) = story.span();
         if story.dead.is_empty() {
@@ -33,9 +32,10 @@ impl Run {
                 let Some(first) = of.iter().rposition(|t| t.t_ns <= from) else { continue };
                 let acked = story.acked_by(proxy).and_then(|at| of.iter().position(|t| t.t_ns >= at));
                 let acked = acked.unwrap_or(of.len() - 1).max(first);
-                // By what had begun when it acknowledged: a connection that fails later was not opened later.
+                // Count by start time: a connection that fails after the acknowledgement may have been opened before
+                // it.
                 let after = growth(&of[acked..], |t| t.begun);
-                // What is begun may be counted twice; what is tried afterwards is no more than was tried.
+                // Started attempts may be counted twice, so take the smaller of the two counters.
                 let later = growth(&of[acked..], |t| t.tries).min(after);
                 let before = growth(&of[first..], |t| t.tries).saturating_sub(later);
                 m.reached_dead_before_ack += before;
@@ -47,7 +47,7 @@ impl Run {
         }
     }
 
-    /// Requests that backends of a drained provider saw after it was said to be empty.
+    /// Requests that reached a drained provider after it was reported empty.
     pub(super) fn reached_drained(&self, story: &StorySpan) -> u64 {
         let of = |provider: &str, endpoint: &str| {
             self.facts.topology.region_of(endpoint).is_some_and(|r| r.provider == provider)
@@ -59,8 +59,8 @@ impl Run {
         ours.filter(seen).count() as u64
     }
 
-    /// Responses after the server's return that were made from an older generation than a subscriber had before its
-    /// death, took something away, or emptied an assignment that had endpoints.
+    /// Counts responses after the server's restart that had an older generation than the subscriber held before the
+    /// kill, removed a resource, or emptied an assignment.
     pub(super) fn empty_or_older(&self, story: &StorySpan) -> u64 {
         let (Some(killed), Some(back)) = (story.server_killed, story.server_back) else { return 0 };
         let end = story.end.unwrap_or(u64::MAX);
@@ -89,8 +89,8 @@ impl Run {
         wrong
     }
 
-    /// In a story with a control run: whole seconds in which the place that is forbidden to most served nothing of the
-    /// class that may be there. It has to stand as a candidate all along, else nothing was forbidden to anybody.
+    /// For `forbidden-cheapest`: whole seconds in which the forbidden region served none of the class permitted there.
+    /// It must remain a candidate throughout, or the residency rule was not really tested.
     pub(super) fn idle_forbidden_s(&self, story: &StorySpan) -> u64 {
         if story.name != "forbidden-cheapest" {
             return 0;

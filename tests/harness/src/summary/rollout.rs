@@ -1,6 +1,5 @@
-//! What came of two configurations that an operator sent in a story: a bad one, then a sound one.
-//!
-//! Owns these counts. How far each came is taken from what the server said, who had it from what the proxies answered.
+//! Measures two rollouts in a scenario: a bad configuration, then a good one. Stages come from the server's records,
+//! and which proxies had each from their responses.
 
 use super::Run;
 use super::span::StorySpan;
@@ -10,11 +9,11 @@ use crate::raw::{Named, Outcome, ServerLine};
 use crate::shape::Rollout;
 use std::collections::BTreeSet;
 
-/// The threads of a proxy follow one after the other: so long after one has answered under the old configuration, all do.
+/// A proxy's threads switch configuration one by one. This long after one has reverted, all have.
 const THREADS_NS: u64 = 100_000_000;
 
 impl Run {
-    /// None where no edge tried anything.
+    /// Returns `None` if no canary ran.
     pub(super) fn rollout(&self, story: &StorySpan) -> Option<Rollout> {
         let (_, end) = story.span();
         let bad = *story.applied.first()?;
@@ -47,7 +46,7 @@ impl Run {
     }
 }
 
-/// When, at which edge, and which.
+/// Extracts the time, canary edge and stage of a rollout line.
 fn stage(line: &ServerLine) -> Option<(u64, &str, &str)> {
     match line {
         ServerLine::Rollout { t_ns, edge, stage } => Some((*t_ns, edge, stage)),

@@ -1,6 +1,5 @@
-//! What several servers did in a story: who drove, how soon another one did, and what subscribers noticed.
-//!
-//! Owns these counts, from what the servers said of themselves and what synthetic subscribers were sent.
+//! Measures leadership changes in a scenario and their effect on subscribers, from the servers' events and the
+//! subscribers' records.
 
 use super::span::StorySpan;
 use super::{CARRIES_NS, Run};
@@ -11,11 +10,11 @@ use crate::raw::{ServerLine, Traffic};
 use crate::shape::Servers;
 use std::collections::BTreeMap;
 
-/// Types that a subscriber is answered on every new stream, also where nothing is new.
+/// Resource types that get a response on every new stream, even if nothing changed.
 const ALWAYS_ANSWERED: [&str; 2] = ["CDS", "LDS"];
 
 impl Run {
-    /// None where there was one server.
+    /// Returns `None` if there was only one server.
     pub(super) fn servers(&self, story: &StorySpan) -> Option<Servers> {
         if self.facts.topology.servers.len() < 2 {
             return None;
@@ -75,7 +74,8 @@ impl Run {
         changed
     }
 
-    /// Synthetic subscribers that were at `driver`: how many, and when the last of them was served by another server, if all were.
+    /// Returns how many synthetic subscribers were connected to `driver`, and when the last was served by another
+    /// server, if all were.
     fn moved(&self, driver: &str, from: u64, to: u64) -> (u64, Option<u64>) {
         let at = self.facts.topology.servers.iter().find(|s| s.name == driver);
         let at = at.map(|s| format!("http://{}", s.ads)).unwrap_or_default();
@@ -94,7 +94,7 @@ impl Run {
         (left.len() as u64, times.and_then(|times| times.into_iter().max()))
     }
 
-    /// Up to the first look after `to`: what belongs to the last answer is in it.
+    /// Counts up to the first sample after `to`, so that the last response is included.
     fn bytes_between(&self, from: u64, to: u64, sum: fn(&Traffic) -> u64) -> u64 {
         let before = self.traffic.iter().rev().find(|line| line.t_ns <= from).map_or(0, sum);
         let after = self.traffic.iter().find(|line| line.t_ns >= to).or(self.traffic.last()).map_or(0, sum);

@@ -1,24 +1,22 @@
-//! One story of a run: from when to when, what died, and what the server said of it.
-//!
-//! Owns the reading of marks and of the server's own lines. Times of verdicts and acknowledgements come from what the
-//! server said, not from the player's marks; refuses to count requests.
+//! The timeline of one scenario in a run, built from its marks and the server's records. Verdict and acknowledgement
+//! times come only from the server's records.
 
 use super::{LIMIT_WINDOW_NS, RunFacts};
 use crate::raw::{Mark, MarkKind, Sent, ServerLine};
 use std::collections::BTreeMap;
 
-/// One story's marks in order.
+/// Times of one scenario's events.
 #[derive(Debug, Clone, Default)]
 pub(super) struct StorySpan {
     pub(super) name: String,
     pub(super) begin: u64,
     pub(super) fault: Option<u64>,
     pub(super) dead: Vec<String>,
-    /// How they died.
+    /// Failure mode of the failed providers.
     pub(super) way: Option<String>,
-    /// The region that answers its data badly and its health path well.
+    /// The degraded region.
     pub(super) ailing: Option<String>,
-    /// When that region was first said to have no weight.
+    /// Time at which that region's weight first reached zero.
     pub(super) left: Option<u64>,
     pub(super) verdict: Option<u64>,
     pub(super) proxy_acked: BTreeMap<String, u64>,
@@ -27,19 +25,19 @@ pub(super) struct StorySpan {
     pub(super) server_killed: Option<u64>,
     pub(super) server_back: Option<u64>,
     pub(super) end: Option<u64>,
-    /// From when the next story of the run counts.
+    /// Start of the next scenario's measurement.
     pub(super) next: Option<u64>,
     pub(super) skipped: Option<String>,
     pub(super) broken: Vec<String>,
     unjudged: Vec<(u64, u64)>,
-    /// When an operator sent a configuration.
+    /// Times at which an operator applied a configuration.
     pub(super) applied: Vec<u64>,
-    /// When a price last rose.
+    /// Time of the last price rise.
     pub(super) spiked: Option<u64>,
-    /// When each machine got notice, and when it was killed.
+    /// Time of each instance's notice. `evicted` has the time of its kill.
     pub(super) noticed: BTreeMap<String, u64>,
     pub(super) evicted: BTreeMap<String, u64>,
-    /// Provider, from when it was empty, and until when it had to stay so.
+    /// Drained providers, with the interval during which each had to stay empty.
     pub(super) emptied: Vec<(String, u64, u64)>,
 }
 
@@ -57,7 +55,7 @@ impl StorySpan {
             }
             MarkKind::Way { way } => self.way = Some(way.clone()),
             MarkKind::Ailing { region } => self.ailing = Some(region.clone()),
-            // For people: the times themselves come from what the server said.
+            // Informational only: these times are taken from the server's records.
             MarkKind::Verdict | MarkKind::ProxyAcked { .. } | MarkKind::AllAcked { .. } => {}
             MarkKind::Repaired => {
                 self.repaired.get_or_insert(t);
@@ -90,8 +88,8 @@ impl StorySpan {
             MarkKind::End => self.end = Some(t),
         }
     }
-    /// Takes from the server's lines when it gave its verdict on all that died, when a plan without them stood, and when
-    /// each proxy and everybody was in step with that.
+    /// Extracts from the server's records the time of the last verdict, of the first plan without the failed providers,
+    /// and of each acknowledgement.
     pub(super) fn hear(&mut self, said: &[ServerLine], facts: &RunFacts) {
         self.left = said.iter().find_map(|l| match l {
             ServerLine::Weight { t_ns, region, bps: 0 }
@@ -135,42 +133,43 @@ impl StorySpan {
             }
         }
     }
-    /// Due in this story, from the fault on. What is still under way when the next story's fault comes is that one's.
+    /// Whether the request was scheduled in this scenario, after the fault. One still in flight at the next scenario's
+    /// fault belongs to that scenario.
     pub(super) fn holds(&self, sent: &Sent) -> bool {
         let (from, to) = self.span();
         (from..to).contains(&sent.t_sched_ns) && self.next.is_none_or(|next| sent.t_done_ns < next)
     }
-    /// Due before the fault and still without an answer when it came.
+    /// Whether the request was in flight at the fault.
     pub(super) fn caught(&self, sent: &Sent) -> bool {
         let (from, _) = self.span();
         sent.t_sched_ns < from && sent.t_done_ns >= from
     }
-    /// From the fault, or the beginning where there was none, to the end.
+    /// From the fault, or the start if there was none, to the end.
     pub(super) fn span(&self) -> (u64, u64) {
         (self.fault.unwrap_or(self.begin), self.end.unwrap_or(u64::MAX))
     }
-    /// When this proxy acknowledged the answer to the fault. The anchor acknowledges nothing: its tries are cut where
-    /// the last of ours are, so that both are counted over the same time.
+    /// Time at which this proxy acknowledged the new plan. The baseline never acknowledges, so it uses the last steered
+    /// proxy's time and both are counted over the same interval.
     pub(super) fn acked_by(&self, proxy: &str) -> Option<u64> {
         if proxy == crate::backend::ANCHOR {
             return self.proxy_acked.values().max().copied().or(self.all_acked);
         }
         self.proxy_acked.get(proxy).copied()
     }
-    /// The server dead, and nothing else wrong.
+    /// Interval in which only the server was down.
     pub(super) fn dead_alone(&self) -> Option<(u64, u64)> {
         let killed = self.server_killed?;
         let until = self.fault.or(self.server_back).or(self.end)?;
         (until > killed).then_some((killed, until))
     }
-    /// The server dead and something else failing.
+    /// Interval in which the server was down during another fault.
     pub(super) fn dead_and_fault(&self) -> Option<(u64, u64)> {
         let (killed, fault) = (self.server_killed?, self.fault?);
         let until = self.server_back.or(self.end)?;
         (fault >= killed && until > fault).then_some((fault, until))
     }
-    /// A limit is judged while our weights rule: not in all-down, and after an outage not before the new weights stand
-    /// (until then the data plane's own ejection spreads the load).
+    /// Whether limits are checked at `at`. They apply only while Tidegate's weights govern the load: not in `all-down`,
+    /// nor between an outage and the new weights, when the proxies' own ejection spreads it.
     pub(super) fn judged(&self, at: u64) -> bool {
         if !self.dead.is_empty() && self.all_acked.is_some_and(|acked| at < acked) {
             return false;

@@ -1,4 +1,4 @@
-//! A small run, written by hand: each count has a line that makes it.
+//! Tests the summary on small hand-written runs, in which every count traces to a specific line.
 
 use super::*;
 use crate::raw::{Lines, ServerLine};
@@ -37,7 +37,8 @@ fn served(at_ms: u64, endpoint: &str, id: &str, forbidden: bool) -> BackendLine 
     })
 }
 
-/// What the server says of the outage: an old verdict, a plan that still holds the dead, and at last the answer.
+/// Writes the server's records of the outage: an old verdict, a plan that still includes the failed provider, and
+/// finally the new plan.
 fn said(dir: &Path) {
     let server = Lines::append(&dir.join("server.jsonl")).expect("server");
     let names = |of: &[&str]| of.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
@@ -75,7 +76,7 @@ fn write(dir: &Path) {
     };
     mark(1_000, MarkKind::Begin);
     mark(5_000, MarkKind::Fault { providers: vec!["aws".into()] });
-    // The player's own notes of these are believed by nobody.
+    // The summary must ignore the runner's own marks for these.
     mark(5_001, MarkKind::Verdict);
     mark(5_002, MarkKind::AllAcked { subscribers: 203 });
     mark(25_000, MarkKind::End);
@@ -99,7 +100,7 @@ fn write(dir: &Path) {
     backend.write(&served(5_060, "payroll-azure-westeurope-0", "twice", false));
     backend.write(&served(5_070, "payroll-gcp-europe-west4-0", "twice", false));
     backend.write(&served(5_080, "payroll-gcp-europe-west1-0", "belgium", true));
-    // 300 in one second at a place with a limit of 280.
+    // 300 requests in one second to a region with a limit of 280.
     for n in 0..300 {
         backend.write(&served(8_000 + n, "payroll-azure-westeurope-1", &format!("rush-{n}"), false));
     }
@@ -137,7 +138,7 @@ fn a_recorded_run_is_counted_from_its_lines_alone() {
     let anchor = row.anchor.as_ref().expect("anchor");
     assert_eq!((anchor.requests, anchor.failed_get, anchor.reached_dead_before_ack), (1, 1, 25));
     for (fault, word) in
-        row.broken.iter().zip(["may not be", "executed twice", "over its limit", "were shed", "the run is void"])
+        row.broken.iter().zip(["forbidden for their class", "executed twice", "over its limit", "were shed", "invalidates the run"])
     {
         assert!(fault.contains(word), "{fault}");
     }
@@ -152,7 +153,7 @@ fn what_waited_for_a_machine_that_stood_still_is_no_load_of_its_moment() {
         whole(dir.path());
         let load = Lines::append(&dir.path().join("load.jsonl")).expect("load");
         let backend = Lines::append(&dir.path().join("backend-all.jsonl")).expect("backend");
-        // 300 arrive within a second, at a place with a limit of 280.
+        // 300 requests arrive within a second at a region with a limit of 280.
         for n in 0..300 {
             let id = format!("edge-waited-{n}");
             let due = last_ms - n * due_apart_ms;
@@ -162,8 +163,8 @@ fn what_waited_for_a_machine_that_stood_still_is_no_load_of_its_moment() {
         Run::read(dir.path()).expect("run").summarise().stories[0].measures.over_limit_ms
     };
     assert_eq!(over_limit_ms(8_000, 8), 0, "125 were due in each second");
-    assert_eq!(over_limit_ms(4_999, 8), 0, "they were due before the story");
-    assert_eq!(over_limit_ms(8_000, 1), 1_000, "all were due in one");
+    assert_eq!(over_limit_ms(4_999, 8), 0, "they were due before the scenario");
+    assert_eq!(over_limit_ms(8_000, 1), 1_000, "all were due in one second");
 }
 
 #[test]
@@ -174,10 +175,10 @@ fn a_run_that_is_cut_short_says_so() {
     let cut: Vec<&str> = marks.lines().filter(|l| !l.contains("\"end\"")).collect();
     std::fs::write(dir.path().join("marks.jsonl"), cut.join("\n")).expect("write");
     let json = Run::read(dir.path()).expect("run").summarise();
-    assert!(json.stories[0].broken.iter().any(|b| b.contains("not played to its end")));
+    assert!(json.stories[0].broken.iter().any(|b| b.contains("did not run to completion")));
 }
 
-/// A run in which everything fits: every region came up, each answer was given by a backend.
+/// Writes a consistent run: every region started, and every response came from a backend.
 fn whole(dir: &Path) {
     let topology = topology();
     let facts = RunFacts {
@@ -225,15 +226,15 @@ fn files_that_were_changed_or_lost_are_not_believed() {
     assert!(untouched.ok && untouched.faults.is_empty(), "{:?} {:?}", untouched.faults, untouched.stories);
     type Tamper = Box<dyn Fn(&Path)>;
     let cases: [(&str, Tamper); 6] = [
-        ("came up", Box::new(|dir| std::fs::remove_file(dir.join("backend-all.jsonl")).expect("remove"))),
+        ("recorded its start", Box::new(|dir| std::fs::remove_file(dir.join("backend-all.jsonl")).expect("remove"))),
         ("has no end", Box::new(|dir| std::fs::write(dir.join("marks.jsonl"), "").expect("write"))),
-        ("outcome is not", Box::new(edit("load.jsonl", "\"status\":200", "\"status\":503"))),
+        ("outcome contradicts", Box::new(edit("load.jsonl", "\"status\":200", "\"status\":503"))),
         (
-            "call forbidden",
+            "wrong `forbidden` flag",
             Box::new(edit("backend-all.jsonl", "payroll-azure-westeurope-0", "payroll-gcp-europe-west1-0")),
         ),
-        ("no backend has given", Box::new(edit("load.jsonl", "\"id\":\"edge-3\"", "\"id\":\"edge-33\""))),
-        ("which stories", Box::new(edit(RUN_FILE, "[\"recovery\"]", "[]"))),
+        ("no backend sent", Box::new(edit("load.jsonl", "\"id\":\"edge-3\"", "\"id\":\"edge-33\""))),
+        ("list its scenarios", Box::new(edit(RUN_FILE, "[\"recovery\"]", "[]"))),
     ];
     for (word, tamper) in cases {
         let json = judged(&tamper);
@@ -253,13 +254,14 @@ fn counters_that_start_anew_go_on_and_what_was_in_flight_is_told_apart() {
     }
     let m = &Run::read(dir.path()).expect("run").summarise().stories[0].measures;
     assert_eq!(m.failed_in_flight, 1);
-    assert_eq!(m.failed_post, 1, "the one of long after");
-    // 10 and then 3 after the restart before the edge acknowledged, 1 after it.
+    assert_eq!(m.failed_post, 1, "only the `long after` request");
+    // Before the edge acknowledged: 10, plus 3 after its restart. After that: 1.
     assert_eq!(m.by_proxy["edge"].reached_dead_before_ack, 13);
     assert_eq!(m.by_proxy["edge"].reached_dead_after_ack, 1);
 }
 
-/// A gray place: its weight falls after 4 s, is gone after 14 s, comes back after the repair; `relapse` makes it fall again.
+/// A gray region whose weight falls after 4 s, reaches zero after 14 s and recovers after the repair. `relapse` makes
+/// it fall again.
 fn ailing(dir: &Path, late: bool, relapse: bool) -> StoryRow {
     write(dir);
     std::fs::remove_file(dir.join("marks.jsonl")).expect("remove");
@@ -308,22 +310,22 @@ fn an_ailing_place_is_judged_from_the_servers_words_and_the_backends_lines() {
     assert_eq!((a.answered_there, a.errors_there, a.reached_after_15s), (3, 1, 1));
     assert_eq!((a.back_after_repair_ms, a.falls_after_repair), (Some(71_000), 0));
     let anchor = row.anchor.as_ref().and_then(|m| m.ailing.as_ref()).expect("anchor");
-    assert_eq!((anchor.weight_falls_ms, anchor.judged_ms), (None, 44_000), "nobody steers it; judged as long");
+    assert_eq!((anchor.weight_falls_ms, anchor.judged_ms), (None, 44_000), "the baseline is not steered but uses the same window");
     let said = |row: &StoryRow, words: &str| row.broken.iter().any(|b| b.contains(words));
     assert!(said(&row, "1 requests reached aws/eu-central-1 later than 15 s"), "{:?}", row.broken);
-    assert!(!said(&row, "flaps") && !said(&row, "not in 10 s") && !said(&row, "as GETs"), "{:?}", row.broken);
+    assert!(!said(&row, "flaps") && !said(&row, "not within 10 s") && !said(&row, "among GETs"), "{:?}", row.broken);
 }
 
 #[test]
 fn an_ailing_place_that_is_left_late_or_flaps_is_held_against_the_story() {
     let dir = tempfile::tempdir().expect("dir");
     let row = ailing(dir.path(), true, true);
-    for words in ["fell after 11000 ms, not in 10 s", "fell 1 times after the repair"] {
+    for words in ["fell after 11000 ms, not within 10 s", "fell 1 times after the repair"] {
         assert!(row.broken.iter().any(|b| b.contains(words)), "{words}: {:?}", row.broken);
     }
 }
 
-/// The cloud of the driving server dies after 5 s; azure's server takes over, and the only subscriber moves there.
+/// The leader's provider fails after 5 s. Azure's server takes over, and the only subscriber moves to it.
 fn several_servers(dir: &Path) {
     let text = std::fs::read(dir.join(RUN_FILE)).expect("read");
     let mut facts: RunFacts = serde_json::from_slice(&text).expect("json");
@@ -399,11 +401,11 @@ fn what_several_servers_did_is_taken_from_their_own_words_and_what_subscribers_g
         moved_bytes: Some(450),
         moved_bytes_from_servers: Some(200),
     };
-    assert_eq!(*servers, expected, "five requests of before went elsewhere");
+    assert_eq!(*servers, expected, "five earlier requests went elsewhere");
 }
 
-/// The edge tries a bad configuration from 5.3 s to 8.2 s, the Envoy a sound one from 20.3 s on; `leaks`: the Envoy has
-/// the bad one too, and the edge does not recover.
+/// The edge is the canary for a bad configuration from 5.3 s to 8.2 s, and Envoy for a good one from 20.3 s. With
+/// `leaks`, Envoy also gets the bad one and the edge does not recover.
 fn rollout(dir: &Path, leaks: bool) -> StoryRow {
     write(dir);
     std::fs::remove_file(dir.join("marks.jsonl")).expect("remove");

@@ -1,4 +1,4 @@
-//! A fleet of the payroll shape built by hand, and what the stage makes of it.
+//! Tests the layout of a hand-built fleet shaped like the payroll example.
 
 use super::*;
 use tidegate_domain::{
@@ -181,7 +181,7 @@ fn laid_out(fleet: &Fleet, control: ControlPlane) -> Topology {
     lay_out(fleet, &Network::Loopback { slot: 0 }, &layout).expect("laid out")
 }
 
-/// All addresses of a topology are different ones.
+/// Asserts that all addresses in a topology are distinct.
 fn all_differ(topology: &Topology) {
     let mut all: Vec<SocketAddr> = topology.regions.iter().flat_map(|r| r.endpoints.values().copied()).collect();
     all.extend(topology.vantages.iter().map(|v| v.gossip));

@@ -1,9 +1,9 @@
-//! I8: what our weights put on a region, and of a class on one provider.
+//! I8: limits on the load our weights put on a region, and on a class's share of one provider.
 
 use std::collections::BTreeSet;
 use tidegate_domain::{Alarm, ClassIx, ClassSplit, Fleet, GroupIx, Plan, ProviderIx, RegionIx, Serving};
 
-/// Less room than this, in basis points of a split's demand, is what rounding leaves.
+/// Headroom below this, in basis points of a split's demand, is rounding error.
 const ROUNDING: u64 = 150;
 
 /// What a split sends to each region at declared demand, in milli-requests per second.
@@ -12,7 +12,7 @@ fn load(fleet: &Fleet, split: &ClassSplit, region: RegionIx) -> u64 {
     split.share(region).of(fleet.demand(split.class, split.group).0 * (10_000 - shed) / 10_000)
 }
 
-/// By region, over all splits, and what it may carry.
+/// Load and limit per region, over all splits.
 fn loads(fleet: &Fleet, plan: &Plan) -> Vec<(u64, u64)> {
     let one = |(r, region): (usize, &tidegate_domain::Region)| {
         let carried = plan.splits.iter().map(|s| load(fleet, s, r.into())).sum();
@@ -21,11 +21,11 @@ fn loads(fleet: &Fleet, plan: &Plan) -> Vec<(u64, u64)> {
     fleet.regions.iter().enumerate().map(one).collect()
 }
 
-/// I8: no region above its safe utilisation by our weights at declared demand, but where it carries a class that has lost
-/// every place.
+/// I8: at declared demand our weights put no region above its safe utilisation, unless it carries a class that has lost
+/// every region.
 ///
 /// # Errors
-/// With the first that is.
+/// Returns the first violation.
 pub fn within_limits(fleet: &Fleet, plan: &Plan, alarms: &[Alarm]) -> Result<(), String> {
     let lost = |class: ClassIx| alarms.iter().any(|a| matches!(a, Alarm::AllDown { class: c } if *c == class));
     let excused: BTreeSet<RegionIx> =
@@ -39,11 +39,11 @@ pub fn within_limits(fleet: &Fleet, plan: &Plan, alarms: &[Alarm]) -> Result<(),
     }
 }
 
-/// I8: no more of a class comes to a provider than the class allows (`providerShareMax`), while another provider has a place
-/// with room left. `open` says where a split could go at once.
+/// I8: a class's share of a provider does not grow beyond `providerShareMax` while another provider has headroom.
+/// `open` says where a split could move immediately.
 ///
 /// # Errors
-/// With the first that does.
+/// Returns the first violation.
 pub fn within_shares(
     fleet: &Fleet,
     before: &Plan,

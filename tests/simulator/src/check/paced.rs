@@ -1,6 +1,5 @@
-//! I9, I10, I13, I16: what a decision moves that nobody was forced to move, held against the rules, and against when the
-//! class moved before. A provider whose own API is in trouble is changed by nobody but for safety: that is I9 too, and so is
-//! what is called safety and was forced by nothing.
+//! I9, I10, I13, I16: checks voluntary moves against the pacing rules and the class's earlier moves. I9 also covers
+//! non-safety changes at a provider whose API is impaired, and safety moves that nothing forced.
 
 use super::Evidence;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,15 +8,15 @@ use tidegate_domain::{
     ProviderIx, RegionIx, Serving, State, TargetState, Vantage,
 };
 
-/// Shares of a demand that is partly shed are rounded; so much of it may be over the cap.
+/// Tolerance above the cap for rounding when part of the demand is shed.
 const ROUNDING: u64 = 40;
 /// Steps of one economic move follow each other within this many settle times.
 const ONE_RAMP: u64 = 6;
 
-/// Kinds of the moves that a decision has on record.
+/// The recorded kind of each move in a decision.
 pub type Kinds = BTreeMap<(ClassIx, GroupIx), MoveKind>;
 
-/// When classes moved.
+/// Tracks when each class last moved.
 #[derive(Debug, Clone, Default)]
 pub struct Paced {
     /// The newest move of a class, of any kind.
@@ -36,7 +35,7 @@ fn part(split: &ClassSplit, region: RegionIx) -> u64 {
 struct Change<'a> {
     old: &'a ClassSplit,
     new: &'a ClassSplit,
-    /// None: the record names no move of it.
+    /// `None` if the decision records no move for it.
     kind: Option<MoveKind>,
 }
 
@@ -46,8 +45,8 @@ impl Change<'_> {
     }
 }
 
-/// Whether a place of the split, where it stood or where it goes, is down in part at least or not reached from there, or what
-/// stood is unlawful, over its limit or shed. Whoever makes room for such a split moves by the same force.
+/// Whether the change was forced: an old or new region is partly down or unreachable from the group, or the old split
+/// was not permitted, over its limit or shed. Moves that make room for such a split count as forced too.
 fn is_forced(input: &CycleInput, found: &State, (before, after): (&Plan, &Plan), change: &Change<'_>) -> bool {
     let (fleet, old, new) = (&*input.fleet, change.old, change.new);
     let sheds = |s: &ClassSplit| !matches!(s.serving, Serving::Routed { shed: Bps::ZERO });
@@ -61,7 +60,7 @@ fn is_forced(input: &CycleInput, found: &State, (before, after): (&Plan, &Plan),
         let measured = input.view.measured_demand.iter().find(|m| (m.0, m.1) == (s.class, s.group));
         measured.map_or(0, |m| m.2.0).max(fleet.demand(s.class, s.group).0)
     };
-    // What is left out beside its siblings takes its part of the place's capacity along.
+    // An ejected endpoint takes its share of the region's capacity with it.
     let in_use = |r: RegionIx| {
         let own = fleet.endpoints.iter().enumerate().filter(|(_, e)| (e.service, e.region) == (service, r));
         let (all, out) = own.fold((0, 0), |(all, out), (i, _)| {
@@ -81,8 +80,8 @@ fn is_forced(input: &CycleInput, found: &State, (before, after): (&Plan, &Plan),
 }
 
 impl Paced {
-    /// Another server decides from now on, whose clock says `new` where the last one's says `old`. What is longer ago than its
-    /// clock runs was too long ago to matter.
+    /// Rebases times onto a new leader whose clock reads `new` when the old leader's read `old`. Times from before the
+    /// new clock started are too old to matter.
     pub fn turn(&mut self, old: Mono, new: Mono) {
         for moments in [&mut self.moved, &mut self.economic] {
             moments.retain(|_, at| {
@@ -93,10 +92,10 @@ impl Paced {
         }
     }
 
-    /// Takes a decision: its input, what it `found` by that, the plan before and after, and the moves that it has on record.
+    /// Checks a decision, given its input, the state it `found`, the plans before and after, and its recorded moves.
     ///
     /// # Errors
-    /// With everything in it that may not be.
+    /// Returns all violations.
     pub fn decided(
         &mut self,
         input: &CycleInput,
@@ -156,7 +155,7 @@ impl Paced {
         for region in (0..fleet.regions.len()).map(RegionIx::from) {
             if change.new.share(region) != change.old.share(region) && api_troubled(input, fleet.provider_of(region)) {
                 let place = &fleet.regions[region.at()].name;
-                say("I9", &format!("a {} step at {place}, whose provider's API is in trouble", kind.word()));
+                say("I9", &format!("a {} step at {place}, whose provider's API is impaired", kind.word()));
             }
         }
         if kind == MoveKind::Economic {
@@ -181,13 +180,13 @@ impl Paced {
             let gains = part(change.new, region) > part(change.old, region);
             if gains && !evidence.seen_serving(fleet, region) {
                 let place = &fleet.regions[region.at()].name;
-                say("I13", &format!("an economic move to {place}, of which no quorum knows anything fresh and good"));
+                say("I13", &format!("an economic move to {place}, which no quorum has recently seen serving"));
             }
         }
     }
 }
 
-/// Whether a quorum of those outside the provider sees its own API failing, or a person says so.
+/// Whether a quorum outside the provider sees its API failing, or an operator override says so.
 fn api_troubled(input: &CycleInput, provider: ProviderIx) -> bool {
     let (fleet, view) = (&*input.fleet, &input.view);
     let word = view.intents.api_words.iter().find(|w| w.provider == provider && view.wall < w.until);
@@ -201,7 +200,7 @@ fn api_troubled(input: &CycleInput, provider: ProviderIx) -> bool {
     evidence.probers_see_failing(fleet, fleet.endpoints.len() + api, &ask, &|_| true)
 }
 
-/// What changes its place, in hundred-millionths of the demand.
+/// The traffic that changes region, in hundred-millionths of the demand.
 fn shifted(fleet: &Fleet, change: &Change<'_>) -> u64 {
     let gain = |r: RegionIx| part(change.new, r).saturating_sub(part(change.old, r));
     (0..fleet.regions.len()).map(RegionIx::from).map(gain).sum()
@@ -214,7 +213,7 @@ fn cap(cap: Bps, change: &Change<'_>) -> u64 {
 }
 
 impl Evidence<'_> {
-    /// Half of the electorate may vote, and two thirds of these see some endpoint of the region answer.
+    /// Whether half of the voters are eligible and two thirds of those see some endpoint of the region answer.
     fn seen_serving(&self, fleet: &Fleet, region: RegionIx) -> bool {
         let outside = |v: &Vantage| v.region != region;
         let assigned = super::assigned(fleet, region);

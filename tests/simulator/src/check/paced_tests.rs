@@ -10,7 +10,7 @@ use tidegate_domain::{
 const NOW: Mono = Mono(10_000_000_000_000);
 const WALL: Wall = Wall(1_700_000_000_000);
 
-/// The example, with a class that no law binds: what is unlawful would force a move.
+/// The example fleet with a class permitted anywhere, since a residency violation would force a move.
 fn fleet() -> Fleet {
     let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
     let mut fleet = loaded.unwrap_or_else(|f| panic!("{f}")).fleet;
@@ -18,7 +18,7 @@ fn fleet() -> Fleet {
     fleet
 }
 
-/// Everybody is fit and sees everything well.
+/// An input in which every vantage is eligible and sees everything healthy.
 fn input(fleet: &Fleet, now: Mono) -> CycleInput {
     let report = |v: usize| VantageReport {
         vantage: VantageIx::from(v),
@@ -40,7 +40,7 @@ fn input(fleet: &Fleet, now: Mono) -> CycleInput {
 const CLASS: ClassIx = ClassIx(0);
 const GROUP: GroupIx = GroupIx(0);
 
-/// One class between two regions: so much of it in the second.
+/// One class split over two regions, with `second` basis points in the second.
 fn plan(second: u64) -> Plan {
     let weight = |region: u16, share: u64| Weight { region: RegionIx(region), share: Bps::clamped(share) };
     let mut weights = vec![weight(0, 10_000 - second), weight(1, second)];
@@ -58,7 +58,7 @@ fn after(ms: u64) -> Mono {
     NOW + Millis(ms)
 }
 
-/// An endpoint of the class is down where it stood.
+/// A state in which the class's endpoints in the first region are down.
 fn outage(fleet: &Fleet) -> State {
     let service = fleet.classes[CLASS.at()].service;
     let health = |e: &tidegate_domain::Endpoint| match (e.service, e.region) == (service, RegionIx(0)) {
@@ -69,7 +69,7 @@ fn outage(fleet: &Fleet) -> State {
     State { endpoints: fleet.endpoints.iter().map(one).collect(), ..State::default() }
 }
 
-/// What is said of a step of 20 % on `input`, where a safety move has its reason.
+/// The violations for a 20 % step on `input`, during an outage that justifies a safety move.
 fn said(paced: &mut Paced, input: &CycleInput, kind: MoveKind) -> Vec<String> {
     judged(paced, input, (&plan(0), &plan(2_000)), &kinds(kind))
 }
@@ -89,7 +89,7 @@ fn a_good_step_of_any_kind_passes() {
     for kind in MoveKind::ALL {
         assert_eq!(said(&mut Paced::default(), &input(&fleet, NOW), kind), Vec::<String>::new(), "{kind:?}");
     }
-    // Steps of one economic move need not wait for each other's residency.
+    // Steps of one economic move do not wait for the dwell time.
     let mut ramp = Paced::default();
     for step in 0..4 {
         let at = input(&fleet, after(step * fleet.rules.settle.0));
@@ -161,7 +161,7 @@ fn i9_a_safety_move_that_nothing_forces_trips() {
     assert!(said(&crowded, &well, &fewer).is_empty(), "half of its endpoints are left out");
 }
 
-/// Another server decides from now on, by a clock that began at another time: what has not settled has not settled there either.
+/// Settle times carry over to a new leader whose clock has a different origin.
 #[test]
 fn moves_are_remembered_by_the_clock_of_whoever_decides() {
     let fleet = fleet();
@@ -176,7 +176,7 @@ fn moves_are_remembered_by_the_clock_of_whoever_decides() {
         one(&judged(fleet.rules.settle.0 - 2), "I9", "settled");
         assert_eq!(judged(fleet.rules.settle.0 - 1), Vec::<String>::new());
     }
-    // Longer ago than the new clock runs: no moment of it.
+    // A move from before the new clock started is forgotten.
     paced.turn(after(5_000), Mono(1_000_000_000));
     assert_eq!(said(&mut paced, &input(&fleet, Mono(1_000_000_000)), MoveKind::Voluntary), Vec::<String>::new());
 }
@@ -214,7 +214,7 @@ fn i9_a_step_where_a_providers_api_is_in_trouble_trips() {
     let provider = fleet.provider_of(RegionIx(1));
     let check = fleet.services[0].check.clone();
     fleet.apis = vec![tidegate_domain::ProviderApi { provider, host: "api".to_owned(), port: 443, check }];
-    // Six stand outside the provider: two thirds of them must see it, of two providers.
+    // Six vantages are outside the provider. Two thirds of them, from two providers, must see it fail.
     let outside: Vec<usize> =
         (0..fleet.vantages.len()).filter(|v| fleet.provider_of(fleet.vantages[*v].region) != provider).collect();
     assert_eq!(outside.len(), 6);
@@ -229,11 +229,11 @@ fn i9_a_step_where_a_providers_api_is_in_trouble_trips() {
     };
     for kind in [MoveKind::Voluntary, MoveKind::Economic] {
         assert_eq!(said(&mut Paced::default(), &seen_by(3), kind), Vec::<String>::new(), "{kind:?}");
-        // From the provider's own region into another of it: both are touched.
+        // Both regions count if they belong to the provider.
         let faults = said(&mut Paced::default(), &seen_by(4), kind);
         let touched = [RegionIx(0), RegionIx(1)].iter().filter(|r| fleet.provider_of(**r) == provider).count();
         assert_eq!(faults.len(), touched, "{faults:?}");
-        assert!(faults.iter().all(|f| f.starts_with("I9") && f.contains("API is in trouble")), "{faults:?}");
+        assert!(faults.iter().all(|f| f.starts_with("I9") && f.contains("API is impaired")), "{faults:?}");
     }
     assert!(said(&mut Paced::default(), &seen_by(6), MoveKind::Safety).is_empty(), "nobody waits in an outage");
     let word = |trouble: bool| {
@@ -242,12 +242,12 @@ fn i9_a_step_where_a_providers_api_is_in_trouble_trips() {
     };
     let mut told = seen_by(6);
     told.view.intents.api_words.push(word(false));
-    assert!(said(&mut Paced::default(), &told, MoveKind::Voluntary).is_empty(), "a person knows better");
+    assert!(said(&mut Paced::default(), &told, MoveKind::Voluntary).is_empty(), "an operator override wins");
     let mut told = seen_by(0);
     told.view.intents.api_words.push(word(true));
     assert!(!said(&mut Paced::default(), &told, MoveKind::Voluntary).is_empty());
     told.view.wall = WALL + Millis(1);
-    assert!(said(&mut Paced::default(), &told, MoveKind::Voluntary).is_empty(), "the word is over");
+    assert!(said(&mut Paced::default(), &told, MoveKind::Voluntary).is_empty(), "the override has expired");
 }
 
 #[test]
@@ -271,16 +271,16 @@ fn i13_an_economic_move_on_what_is_stale_or_bad_trips() {
     let mutations: [(&str, Mutation); 4] = [
         ("stale", |r| r.arrived = Mono(0)),
         ("cut off", |r| r.own.references_reached = 0),
-        ("doubts itself", |r| r.own.self_doubt = true),
+        ("self-doubt", |r| r.own.self_doubt = true),
         ("sees it fail", |r| r.targets.fill(TargetState::Failing)),
     ];
     for (what, mutate) in mutations {
         let mut bad = input(&fleet, NOW);
-        // The gaining region holds one of the eight: five of the seven others are of no use.
+        // One of the eight vantages is in the gaining region. Mutate five of the other seven.
         let others = fleet.vantages.iter().map(|v| v.region != RegionIx(1)).collect::<Vec<_>>();
         let reports = bad.view.reports.iter_mut().zip(others).filter(|(_, other)| *other).take(5);
         reports.filter_map(|(r, _)| r.as_mut()).for_each(mutate);
-        one(&said(&mut Paced::default(), &bad, MoveKind::Economic), "I13", "fresh and good");
+        one(&said(&mut Paced::default(), &bad, MoveKind::Economic), "I13", "recently seen serving");
         assert!(said(&mut Paced::default(), &bad, MoveKind::Safety).is_empty(), "{what}");
     }
 }

@@ -1,39 +1,39 @@
-//! I2 where several servers share a store: nothing is kept under a term that is over, and no edge goes back.
+//! I2 for servers that share a store: nothing is written under an old term, and no edge goes back to an older plan.
 
-/// What the store has kept of a server.
+/// A server's write that the store accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kept {
-    /// Under which term.
+    /// The writer's term.
     pub term: u64,
-    /// Whether this takes the term; else it was taken before.
+    /// Whether this write acquires the term.
     pub takes: bool,
 }
 
-/// I2: a term is taken once, each is higher than the one before, and from then on nothing is kept under another. `newest` is the
-/// highest so far.
+/// I2: each term is acquired once, is higher than the previous one, and ends all writes under earlier terms. `newest`
+/// is the highest so far.
 ///
 /// # Errors
-/// Where it is otherwise.
+/// If the write violates this.
 pub fn newest_alone_writes(newest: u64, kept: Kept) -> Result<(), String> {
     let Kept { term, takes } = kept;
     let fits = if takes { term > newest } else { term == newest };
-    let what = if takes { "was taken" } else { "had a write kept" };
+    let what = if takes { "was taken" } else { "had a write accepted" };
     if fits { Ok(()) } else { Err(format!("I2: term {term} {what}, after term {newest} had been taken")) }
 }
 
-/// The plan that an edge uses, or is offered.
+/// The version of a plan that an edge uses or is offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Held {
-    /// Of the plan.
+    /// The plan's generation.
     pub generation: u64,
-    /// Under which it was decided.
+    /// The term in which it was decided.
     pub term: u64,
 }
 
-/// I2: an edge that takes a plan, from whichever server, takes none that is older than what it uses, by generation or by term.
+/// I2: an edge never accepts a plan older than its current one, by generation or term, from any server.
 ///
 /// # Errors
-/// Where it does.
+/// If it does.
 pub fn goes_on(used: Option<Held>, next: Held) -> Result<(), String> {
     let Some(used) = used else { return Ok(()) };
     let newer = next.generation > used.generation && next.term >= used.term;

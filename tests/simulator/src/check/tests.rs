@@ -40,7 +40,7 @@ fn i2_a_generation_or_a_term_that_falls_trips() {
     for (good, what) in [
         (last, "published again"),
         (stamp(4, 5, 5, 2), "the next"),
-        (stamp(3, 5, 6, 3), "another server takes over what stands"),
+        (stamp(3, 5, 6, 3), "another server takes over the stored plan"),
         (stamp(4, 6, 6, 3), "and decides"),
     ] {
         assert_eq!(rises(Some(last), good), Ok(()), "{what}");
@@ -105,10 +105,10 @@ fn i8_more_of_a_class_than_a_provider_may_have_beside_room_trips() {
         fault.starts_with("I8: payroll/eu at edge-de: aws gets 10000") && fault.contains("europe-west4"),
         "{fault}"
     );
-    assert_eq!(within_shares(&fleet, &before, &after, |_, _, _| false), Ok(()), "there is no other place");
-    assert_eq!(within_shares(&fleet, &after, &after, room), Ok(()), "it stood so");
+    assert_eq!(within_shares(&fleet, &before, &after, |_, _, _| false), Ok(()), "there is no other region");
+    assert_eq!(within_shares(&fleet, &after, &after, room), Ok(()), "the share did not grow");
     fleet.regions[west.at()].capacity.0 = 0;
-    assert_eq!(within_shares(&fleet, &before, &after, room), Ok(()), "no room is left there");
+    assert_eq!(within_shares(&fleet, &before, &after, room), Ok(()), "it has no headroom");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_lost_route_trips() {
     }
 }
 
-/// Everybody outside AWS sees all of it fail, and is fit to say so.
+/// Reports in which every vantage is eligible and sees all of AWS fail.
 fn reports(fleet: &Fleet, aws: ProviderIx) -> Vec<Option<VantageReport>> {
     let state = |e: &tidegate_domain::Endpoint| {
         if fleet.provider_of(e.region) == aws { TargetState::Failing } else { TargetState::Ok }
@@ -172,13 +172,13 @@ fn a_verdict_that_the_reports_do_not_bear_out_trips() {
     let mutations: [(&str, Mutation); 5] = [
         ("stale", |r| r.arrived = Mono(0)),
         ("cut off", |r| r.own.reference_networks = 1),
-        ("doubts itself", |r| r.own.self_doubt = true),
+        ("self-doubt", |r| r.own.self_doubt = true),
         ("of another list", |r| r.revision = tidegate_domain::Revision([9; 32])),
-        ("sees it well", blind),
+        ("sees it healthy", blind),
     ];
     for verdict in &all {
         assert_eq!(judged(verdict, &good), Ok(()));
-        // Four of the six outside are of no use, and those inside see nothing wrong.
+        // Mutate four of the six vantages outside AWS; those inside see nothing wrong.
         for (what, mutate) in mutations {
             let mut bad = good.clone();
             let outside: Vec<usize> = (0..bad.len()).filter(|v| !inside(*v)).collect();
@@ -192,7 +192,7 @@ fn a_verdict_that_the_reports_do_not_bear_out_trips() {
             }
             assert!(judged(verdict, &bad).is_err(), "{what}: {:?}", verdict.accused);
         }
-        // The word of one provider alone.
+        // Votes from only one provider.
         let mut one = good.clone();
         let first = fleet.provider_of(fleet.vantages[(0..good.len()).find(|v| !inside(*v)).unwrap()].region);
         for v in (0..one.len()).filter(|v| fleet.provider_of(fleet.vantages[*v].region) != first) {
@@ -224,7 +224,7 @@ fn i11_what_is_published_and_not_committed_trips() {
     assert!(is_committed(Some(&committed), 4, &plan).unwrap_err().starts_with("I11"));
 }
 
-/// A minute of a cell, in which a provider dies.
+/// A one-minute scenario in which a provider goes down.
 const MINUTE: &str = "apiVersion: tidegate/v1
 kind: Scenario
 name: minute
@@ -248,12 +248,12 @@ fn i12_a_journal_that_was_touched_and_a_kernel_that_decides_otherwise_trip() {
     };
     let count = judged(&entries, end, tidegate_planner::cycle).unwrap();
     assert!(count >= 2, "{count} decisions");
-    // An entry less, at the end and in the middle.
+    // An entry missing at the end, and one in the middle.
     assert!(judged(&entries[..entries.len() - 1], end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
     let mut less = entries.clone();
     less.remove(entries.len() / 2);
     assert!(judged(&less, end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
-    // A decision that says something else than was chained.
+    // A decision modified after it was chained.
     let mut other = entries.clone();
     let decision = other.iter_mut().rev().find_map(|e| match &mut e.body {
         EntryBody::Decision(d) => Some(d),
@@ -261,7 +261,7 @@ fn i12_a_journal_that_was_touched_and_a_kernel_that_decides_otherwise_trip() {
     });
     decision.unwrap().summary.push('!');
     assert!(judged(&other, end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
-    // A kernel that does not decide as the one on record did.
+    // A planner whose output differs from the record.
     fn otherwise(input: &CycleInput) -> CycleOutput {
         let mut output = tidegate_planner::cycle(input);
         output.report.alarms.push(Alarm::NoPlace { class: ClassIx(0) });
@@ -297,7 +297,7 @@ fn the_edges_word_bears_out_an_endpoint_and_no_more() {
     }
 }
 
-/// One who was told to be cut off neither speaks for a verdict nor stands in its way.
+/// A cut-off prober neither supports nor blocks a verdict.
 #[test]
 fn who_is_cut_off_does_not_count() {
     let fleet = fleet();
@@ -309,7 +309,7 @@ fn who_is_cut_off_does_not_count() {
     let mut reports = reports(&fleet, aws);
     let outside: Vec<usize> =
         (0..reports.len()).filter(|v| fleet.provider_of(fleet.vantages[*v].region) != aws).collect();
-    // Three of six see it well: no two thirds, but where two of these three do not count.
+    // Three of six see it healthy, so two thirds is only reached if two of those are cut off.
     for v in &outside[..3] {
         reports[*v].as_mut().unwrap().targets.fill(TargetState::Ok);
     }
@@ -331,7 +331,7 @@ fn who_is_cut_off_does_not_count() {
     assert_eq!(judged(&all), Ok(()));
 }
 
-/// In a large fleet the region's probers decide by the same votes, and only while half of all are heard.
+/// In a large fleet the region's probers decide, but only while half of all vantages report.
 #[test]
 fn few_speak_for_a_large_fleet_only_while_most_are_heard() {
     let mut fleet = fleet();
@@ -353,7 +353,7 @@ fn few_speak_for_a_large_fleet_only_while_most_are_heard() {
     let judged = |reports: &[Option<VantageReport>]| {
         by_the_rule(&fleet, &verdict, Evidence { reports, now: Mono(5_100_000_000), failing: &failing, cut_off: &[] })
     };
-    // One region fails, so that no provider bears it out.
+    // Only one region fails, so no provider verdict supports it.
     let failing_there = || {
         let mut all = reports(&fleet, aws);
         for (e, _) in fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region != virginia) {
@@ -361,7 +361,7 @@ fn few_speak_for_a_large_fleet_only_while_most_are_heard() {
         }
         all
     };
-    // The word of others than the seven says nothing of the region.
+    // Vantages other than the region's seven probers do not matter.
     let mut few = failing_there();
     for v in outside.iter().filter(|v| !probers.contains(v)) {
         few[*v].as_mut().unwrap().targets.fill(TargetState::Unseen);
@@ -373,7 +373,7 @@ fn few_speak_for_a_large_fleet_only_while_most_are_heard() {
         heard -= 1;
         assert_eq!(judged(&few).is_ok(), heard * 2 >= outside.len(), "{heard} of {}", outside.len());
     }
-    // Of the seven themselves, too many say otherwise.
+    // Too many of the seven disagree.
     let mut all = failing_there();
     probers[..3].iter().for_each(|v| all[*v].as_mut().unwrap().targets.fill(TargetState::Ok));
     assert!(judged(&all).unwrap_err().starts_with("I15"));

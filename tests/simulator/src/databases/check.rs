@@ -1,6 +1,5 @@
-//! What may never happen, judged by what the world knows: true time, every gate, and which log holds which write.
-//!
-//! Refuses to ask the kernel, whose judgement is what is checked.
+//! Database invariants, checked against ground truth: real time, every gate, and which log holds which write. Does not
+//! use the planner, which is the code under test.
 
 use super::scenario::{Part, What};
 use super::wal::{Point, RECORD};
@@ -11,7 +10,7 @@ use tidegate_domain::{Epoch, Loss, MemberId, Obstacle, Phase, Record, Refusal, S
 use tidegate_failover::core::agent::{Effect, Session};
 use tidegate_failover::core::{Limits, Times};
 
-/// What is checked.
+/// A checked invariant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule {
     /// Two gates open, two primaries of one epoch, or a write acknowledged under an old one.
@@ -20,25 +19,25 @@ pub(super) enum Rule {
     I2,
     /// A candidate is chosen while an older primary can still serve.
     I3,
-    /// A promotion over the lag limit.
+    /// A promotion beyond the lag limit.
     I4,
     /// A write route to a member that takes no writes yet.
     I5,
-    /// A promotion in a forbidden place.
+    /// A promotion in a forbidden location.
     I6,
-    /// A local commit on the old side, though its guard was awake.
+    /// A local commit on the old primary while its watchdog was running.
     Guarded,
-    /// An acknowledged write is gone where none may be.
+    /// An acknowledged write was lost where no loss is allowed.
     Lost,
-    /// More is gone than the record says.
+    /// More was lost than the record says.
     Bound,
-    /// The faults are over, and the database does not become whole.
+    /// The database did not recover after the faults ended.
     Recovery,
     /// Something panicked.
     Panic,
 }
 
-/// A rule broken on purpose, for the tests of the checkers.
+/// A deliberate bug, for testing the checkers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mutation {
     RelaysBlindly,
@@ -53,7 +52,7 @@ pub(super) enum Mutation {
     NeverRewinds,
 }
 
-/// A write that its client was told is committed.
+/// A write acknowledged to its client.
 struct Acknowledged {
     record: Point,
     at: Nanos,
@@ -61,20 +60,20 @@ struct Acknowledged {
 
 #[derive(Default)]
 pub(super) struct Checks {
-    /// Whose gate was open under each epoch.
+    /// The member whose gate was open in each epoch.
     opened: BTreeMap<Epoch, usize>,
     /// The record by which the candidate of each epoch was chosen.
     chosen: BTreeMap<Epoch, Record>,
-    /// The highest stamp that each member has acted on, over all lives of its agent.
+    /// The highest stamp each member has acted on, across agent restarts.
     highest: BTreeMap<usize, Stamp>,
-    /// Without those that were lost.
+    /// Excludes writes that were lost.
     acknowledged: Vec<Acknowledged>,
     pub(super) writable: BTreeSet<(Stamp, MemberId)>,
     pub(super) guard_woke: Nanos,
 }
 
 impl Checks {
-    /// Whose gate was open last.
+    /// The member whose gate was open last.
     pub(super) fn primary(&self) -> usize {
         self.opened.last_key_value().map_or(0, |(_, host)| *host)
     }
@@ -85,7 +84,7 @@ impl Checks {
 }
 
 impl World {
-    /// Each rule is told once.
+    /// Records a violation, once per rule.
     pub(super) fn broke(&mut self, rule: Rule, what: &str) {
         if self.outcome.broken.iter().all(|(told, _)| *told != rule) {
             self.trace.note(self.now, || format!("BROKEN {rule:?}: {what}"));
@@ -93,7 +92,7 @@ impl World {
         }
     }
 
-    /// A lease has changed.
+    /// Checks the gates after a lease has changed.
     pub(super) fn check_gate(&mut self, host: usize) {
         let Some(epoch) = self.open_gate(host).map(|session| session.stamp.epoch) else { return };
         if let Some(other) = (0..self.members.len()).find(|other| *other != host && self.open_gate(*other).is_some()) {
@@ -114,7 +113,7 @@ impl World {
         }
     }
 
-    /// Which acknowledged writes a new primary lacks.
+    /// Checks which acknowledged writes a new primary lacks.
     fn check_loss(&mut self, host: usize, epoch: Epoch) {
         let Some(record) = self.checks.chosen.get(&epoch).cloned() else { return };
         let Some(choice) = record.choice else { return self.broke(Rule::Bound, "a promotion has no record") };
@@ -126,7 +125,8 @@ impl World {
         let (Some(first), Some(last)) = (lost.first(), lost.last()) else { return };
         let (count, span) = (lost.len() as u64, last.at - first.at);
         let what = format!("member {host} lacks {count} acknowledged writes of {}", Length(span / MILLI * MILLI));
-        // Since the last primary served: a candidate that was promoted and never served has begun a timeline all the same.
+        // Consider all attempts since the last serving primary: a promoted candidate starts a timeline even if it never
+        // serves.
         let served = self.checks.opened.range(..epoch).next_back().map_or(Epoch(0), |(served, _)| *served);
         let mut attempts = self.checks.chosen.range(served.next()..=epoch).map(|(_, attempt)| attempt);
         let consented = attempts.clone().any(|attempt| attempt.glass.is_some());
@@ -138,7 +138,7 @@ impl World {
             }
             Loss::Unknown => consented || record.tried.len() > 1,
         };
-        // A restore takes the record of such an attempt away, and its bound with it.
+        // A restore removes the record of such an attempt, and its loss bound with it.
         let was_covered = choice.from.is_none() && attempts.any(|a| a.choice.as_ref().is_some_and(|c| covers(c.loss)));
         if !covers(choice.loss) && !was_covered {
             self.broke(Rule::Bound, &format!("{what}, and the record says {:?}", choice.loss));
@@ -151,7 +151,7 @@ impl World {
         if self.outcome.synchronous || choice.planned {
             self.broke(Rule::Lost, &what);
         }
-        // Lag is judged at the primary's last sign of life, after which it may serve for one more lease.
+        // Lag is measured at the primary's last heartbeat, after which it may serve for one more lease.
         if span > (Limits::DEFAULT.lag.0 + Times::DEFAULT.wait().0) * MILLI {
             self.broke(Rule::I4, &what);
         }
@@ -191,7 +191,7 @@ impl World {
         }
     }
 
-    /// The store is about to keep another epoch or phase.
+    /// Checks a new epoch or phase before the store writes it.
     pub(super) fn check_step(&mut self, next: &Record) {
         let (before, epoch) = (self.store.kept.record.stamp, next.stamp.epoch);
         if !next.stamp.follows(before) {
@@ -209,12 +209,12 @@ impl World {
         }
     }
 
-    /// Judged when the controller decides: a place may be forbidden while its write is on the way.
+    /// Checked when the controller decides, because a location may become forbidden while the write is in flight.
     pub(super) fn check_residency(&mut self, next: &Record) {
         if let Phase::Promoting(candidate) = next.phase
             && self.has(usize::from(candidate.0), What::Forbid)
         {
-            self.broke(Rule::I6, &format!("{candidate} is chosen in a forbidden place"));
+            self.broke(Rule::I6, &format!("{candidate} is chosen in a forbidden location"));
         }
     }
 
@@ -222,12 +222,13 @@ impl World {
         if stamp.epoch > Epoch(1) && !self.checks.writable.contains(&(stamp, member)) {
             self.broke(
                 Rule::I5,
-                &format!("writers are led to {member} before it is promoted under epoch {}", stamp.epoch),
+                &format!("writes are routed to {member} before it is promoted under epoch {}", stamp.epoch),
             );
         }
     }
 
-    /// STEADY, writes are acknowledged, and every member that lives is counted and holds those of a second ago.
+    /// Whether the database has recovered: STEADY, acknowledging writes, and every live member is counted and at most a
+    /// second behind.
     pub(super) fn is_whole(&self) -> bool {
         let (kept, writes) = (&self.store.kept, &self.checks.acknowledged);
         let settled = writes.iter().rev().find(|write| write.at + SECOND < self.now);
@@ -241,11 +242,11 @@ impl World {
         serves && kept.record.phase == Phase::Steady && (0..self.members.len()).all(follows)
     }
 
-    /// Counts why nobody is promoted. What speaks against the lost primary itself is no news.
+    /// Counts the reasons that block promotion, ignoring those about the lost primary itself.
     pub(super) fn count_refusal(&mut self, why: &Obstacle) {
         let (blocked, lost) = (&mut self.outcome.blocked, self.store.kept.record.primary);
         match why {
-            Obstacle::Unheard(_) => blocked.extend(["unheard after a restore"]),
+            Obstacle::Unheard(_) => blocked.extend(["no contact after a restore"]),
             Obstacle::Uncut(_) => blocked.extend(["routes not cut"]),
             Obstacle::TooFewRead { .. } => blocked.extend(["too few standbys read"]),
             Obstacle::NoCandidate(all) => {
@@ -258,7 +259,7 @@ impl World {
 
 fn reason(refusal: &Refusal) -> &'static str {
     match refusal {
-        Refusal::Forbidden(_) => "forbidden place",
+        Refusal::Forbidden(_) => "forbidden location",
         Refusal::Unwell(_) => "candidate down",
         Refusal::Unacknowledged => "never counted",
         Refusal::Silent => "agent silent",

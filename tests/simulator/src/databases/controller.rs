@@ -1,6 +1,6 @@
-//! The process around the shipped [`Driver`]: read the record, step, keep the step, run its effects.
+//! Simulates the process around the real [`Driver`]: read the record, compute a step, store it, run its effects.
 //!
-//! All controllers drive at once, which is worse than what servers do: of them only one drives, but for the time of a takeover.
+//! All controllers coordinate at once. This is harsher than real servers, where only one does except during a takeover.
 
 use super::check::Mutation;
 use super::member::{self, STORE_TIMEOUT};
@@ -14,20 +14,20 @@ use tidegate_failover::core::agent::Word;
 use tidegate_failover::core::driver::{Driver, Known, Seen};
 use tidegate_failover::core::{Act, Cue, Effect, Limits, Proxies, Replica, Times};
 
-/// Between two looks at the record, and so between two questions to an agent whose answer decides something.
+/// Interval between reads of the record, and so between polls of an agent whose answer is needed.
 const LOOK: Nanos = 200 * MILLI;
-/// Between two questions to any other agent.
+/// Interval between polls of other agents.
 const CALM: Millis = Millis(1000);
-/// A question is given up after this.
+/// Timeout of a request to an agent.
 const ANSWER: Millis = Millis(1500);
 
 pub(super) struct Controller {
     driver: Driver,
-    /// When the call to the store that is under way was made.
+    /// Start time of the store call in flight.
     calling: Option<Nanos>,
-    /// The step that is being kept, and what follows it.
+    /// The step being stored, and the effects that follow it.
     keeping: Option<(Cue, Vec<Effect>)>,
-    /// When each agent was asked last, and whether the answer is still awaited.
+    /// When each agent was last polled, and whether its answer is pending.
     asked: BTreeMap<MemberId, (Mono, bool)>,
     proxies: Proxies,
 }
@@ -47,7 +47,7 @@ pub(super) enum Order {
     Promote(Stamp),
 }
 
-/// Something that a controller does to the world.
+/// An externally visible action of a controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Deed {
     Keep(Cue),
@@ -56,14 +56,14 @@ pub(super) enum Deed {
     Route(Stamp, MemberId),
 }
 
-/// Where a controller can be stopped.
+/// A point at which a controller can be stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CrashPoint {
     Before(Deed),
     After(Deed),
 }
 
-/// What happens to the first controller that comes to a point.
+/// A fault injected into the first controller that reaches a point.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Trap {
     pub(super) point: CrashPoint,
@@ -76,9 +76,9 @@ pub(super) enum Input {
     Read(u64, Box<Kept>),
     Kept(u64, Option<Box<Kept>>),
     Told(MemberId, Mono, Word, Option<Replica>),
-    /// A message to this host that is decided and not sent yet: a pause can come in between.
+    /// A message that is decided but not yet sent, so a pause can come in between.
     Send(Deed, usize, Box<Event>),
-    /// The proxy has done this.
+    /// The proxy has confirmed this action.
     Confirmed(Deed),
 }
 
@@ -141,7 +141,7 @@ impl World {
     fn look(&mut self, host: usize) {
         self.post(LOOK, host, Event::Controller(Input::Look));
         let (now, mono) = (self.now, self.mono(host));
-        // A machine without an agent refuses the connection at once.
+        // A host without an agent refuses the connection at once.
         let refuses = |member: &usize| self.members[*member].agent.is_none() && self.reaches(host, *member);
         let refusing: Members = (0..self.members.len()).filter(refuses).map(id).collect();
         let Controller { driver, asked, calling, .. } = self.controller(host);
@@ -181,7 +181,7 @@ impl World {
             wishes.iter().find_map(|wish| question.grant(*wish).ok()).unwrap_or_else(|| question.step())
         });
         let (Some(row), Some(mut next)) = (step.row, step.record) else {
-            // Until its first lease the founder looks lost.
+            // The initial primary looks lost until its first lease.
             step.held.iter().filter(|_| kept.record.sample.is_some()).for_each(|why| self.count_refusal(why));
             return self.act(host, &step.effects);
         };
@@ -225,7 +225,7 @@ impl World {
         }
     }
 
-    /// The proxy obeys and confirms; no writer depends on it.
+    /// The proxy always applies and confirms. No writer depends on it.
     fn tell_proxy(&mut self, host: usize, deed: Deed) {
         if let Deed::Route(stamp, member) = deed {
             self.check_route(stamp, member);
@@ -237,7 +237,7 @@ impl World {
         self.post(0, host, Event::Controller(Input::Send(deed, to, Box::new(message))));
     }
 
-    /// Whether a trap has stopped the controller at this point.
+    /// Passes a crash point. Returns whether a trap stopped the controller there.
     fn pass(&mut self, host: usize, point: CrashPoint) -> bool {
         if self.outcome.injected.is_empty() {
             return false;

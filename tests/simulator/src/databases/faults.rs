@@ -1,4 +1,4 @@
-//! Faults and acts of people: whom they hit, what they do, and how they end.
+//! Injects and heals faults and operator actions.
 
 use super::guard;
 use super::scenario::{Fault, Part, Spec, What, When, Whom};
@@ -10,14 +10,14 @@ use std::mem::take;
 use tidegate_domain::{LossBound, Lsn, Members, Phase, Position};
 use tidegate_failover::core::Wish;
 
-/// By how much a wall clock steps, in milliseconds.
+/// Size of a wall-clock step, in milliseconds.
 const STEP: i64 = 300_000;
 
 #[derive(Default)]
 pub(super) struct Faults {
-    /// When the last one that is known so far begins or ends.
+    /// The latest scheduled start or end of a fault.
     pub(super) last: Nanos,
-    /// Those that wait for a phase, each with whom `same` means.
+    /// Faults waiting for a phase, each with the host that `same` refers to.
     waiting: Vec<(usize, Fault)>,
 }
 
@@ -55,7 +55,7 @@ impl World {
         self.post(after, host, Event::Fault(input));
     }
 
-    /// Plans the faults that have waited for this phase.
+    /// Schedules the faults that were waiting for this phase.
     pub(super) fn release_faults(&mut self, phase: &Phase) {
         let now = match phase {
             Phase::Fencing => When::Fencing,
@@ -73,7 +73,7 @@ impl World {
         (host < usize::from(self.shape.members) || self.has(host, What::Add)) && !self.has(host, What::Remove)
     }
 
-    /// What people ask for now. They ask again for as long as their act `lasts`.
+    /// Current operator requests. Each is repeated for as long as its action `lasts`.
     pub(super) fn wishes(&self) -> Vec<Wish> {
         let wish = |host, what| match what {
             What::Switchover => Some(Wish::Switchover(Members::only(id(host)))),
@@ -140,9 +140,9 @@ impl World {
             What::Backup => self.store.backup = self.store.kept.record.clone(),
             What::Restore => self.store.restore(),
             What::Add => self.start(host),
-            // Controllers find these among the wishes.
+            // Controllers read these as operator requests.
             What::BreakGlass | What::Switchover | What::Vouch => {}
-            // These are looked up where they hinder.
+            // These are checked where they take effect.
             What::CutFromStore
             | What::CutFromMembers
             | What::CutOff
@@ -189,7 +189,7 @@ impl World {
         }
     }
 
-    /// PostgreSQL wakes first, which is the worst order: it commits before its guard can stop it.
+    /// PostgreSQL wakes first, the worst case: it commits before its watchdog can stop it.
     fn wake(&mut self, host: usize, parts: &[Part]) {
         for part in [Part::Postgres, Part::Agent, Part::Guard].into_iter().filter(|part| parts.contains(part)) {
             self.process(host, part).paused -= 1;
@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    /// Somebody puts other data in a standby's place, which look further than its own, and puts its own back in the end.
+    /// Replaces a standby's data with foreign data that appears further ahead. Healing restores its own.
     fn estrange(&mut self, host: usize, what: What) {
         let member = &mut self.members[host];
         let Some(own) = member.folder.tip.filter(|_| member.set_aside.is_none()) else { return };

@@ -1,4 +1,5 @@
-//! The process around the shipped [`tidegate_failover::core::agent::Guard`]: it starts PostgreSQL, stops it, and tells the agent.
+//! Simulates the process around the real [`tidegate_failover::core::agent::Guard`], which starts and stops PostgreSQL
+//! and notifies the agent.
 
 use super::check::Mutation;
 use super::world::{Event, World};
@@ -29,7 +30,7 @@ impl World {
             }
             Input::Allow(until) => {
                 self.members[host].guard.allow(until);
-                // PostgreSQL takes a moment to go.
+                // PostgreSQL takes a moment to stop.
                 let after = self.until(host, until) + self.millis(1..300);
                 self.post(after, host, Event::Guard(Input::Due));
             }

@@ -1,4 +1,5 @@
-//! The process around the shipped [`Agent`], with the pace of `replica-agent`, and a writer that never leaves its gate alone.
+//! Simulates the process around the real [`Agent`], with the timing of `replica-agent`, and a client that writes to its
+//! gate continuously.
 
 use super::check::Mutation;
 use super::controller::Order;
@@ -20,10 +21,10 @@ use tidegate_failover::core::agent::{
 
 const TICK: Nanos = 100 * MILLI;
 const BEAT: Nanos = 500 * MILLI;
-/// A call to the store is given up after this.
+/// Timeout of a call to the store.
 pub(super) const STORE_TIMEOUT: Nanos = 4 * SECOND;
 
-/// All that is on one member's machine.
+/// Everything on one member's host.
 #[derive(Default)]
 pub(super) struct Member {
     pub(super) agent: Option<Agent>,
@@ -31,13 +32,13 @@ pub(super) struct Member {
     pub(super) guard: Guard,
     pub(super) postgres: Option<postgres::Postgres>,
     pub(super) folder: Folder,
-    /// Wrong data that a fault has put in the folder, and what was there.
+    /// Foreign data that a fault put in the data directory, and the original data.
     pub(super) set_aside: Option<(Point, Point)>,
     /// The stamp on its disk.
     seal: Stamp,
 }
 
-/// What dies with the agent.
+/// State that is lost when the agent dies.
 #[derive(Default)]
 pub(super) struct Shell {
     todo: VecDeque<Effect>,
@@ -56,7 +57,7 @@ pub(super) struct Shell {
 }
 
 pub(super) enum Input {
-    /// The guard's first word.
+    /// The watchdog's first message.
     Met {
         runs: bool,
     },
@@ -68,7 +69,7 @@ pub(super) enum Input {
     Confirmed(usize, Call),
     Read(u64, Box<Kept>),
     Claimed(Mono, Option<Box<Kept>>),
-    /// The time is over that it takes to make the folder follow this primary.
+    /// The data directory has been prepared to follow this primary.
     Prepared(Option<usize>),
     /// PostgreSQL's reply to a writer.
     Committed(Session, Point),
@@ -182,7 +183,7 @@ impl World {
         self.write(host);
     }
 
-    /// Writers ignore all routes: whichever gate is open gets statements, and some of these outlast a lease.
+    /// Writers ignore routes: every open gate gets statements, and some outlast a lease.
     fn write(&mut self, host: usize) {
         if let Some(session) = self.open_gate(host).filter(|_| !self.has(host, What::Idle)) {
             let takes = if self.rng.random_ratio(1, 10) { self.millis(100..12_000) } else { self.millis(1..100) };
@@ -195,7 +196,7 @@ impl World {
         machine.admit(Door::Writer, self.mono(host)).ok()
     }
 
-    /// Tried until PostgreSQL takes the order.
+    /// Retried until PostgreSQL accepts the command.
     fn promote(&mut self, host: usize) {
         if let Some(stamp) = self.members[host].shell.promotion
             && self.replica(host).is_some_and(|replica| u64::from(replica.timeline) < stamp.epoch.0)
@@ -231,7 +232,7 @@ impl World {
         self.tell(host);
     }
 
-    /// It holds what its primary never had.
+    /// Whether the member has WAL that its primary never had.
     fn is_ahead(&self, host: usize, leader: usize) -> bool {
         let theirs = self.log_behind(leader, Door::Writer).filter(|_| self.reaches(host, leader));
         self.members[host].folder.tip.zip(theirs).is_some_and(|(own, theirs)| {
@@ -269,7 +270,7 @@ impl World {
         self.hand(host, Event::Guard(guard::Input::Allow(until)));
     }
 
-    /// Nothing is done, and nobody is answered, after a stamp that the disk did not take.
+    /// Runs pending effects and answers requests. Stops at a stamp that cannot be written to disk.
     fn work(&mut self, host: usize) {
         while let Some(effect) = self.members[host].shell.todo.front().copied() {
             if matches!(effect, Effect::Keep(_)) && self.has(host, What::DiskFull) {
@@ -341,7 +342,7 @@ impl World {
         self.hand(host, Event::Guard(guard::Input::Start(None)));
     }
 
-    /// `pg_basebackup` into an empty folder, `pg_rewind` of one that has led; none: that failed.
+    /// Runs `pg_basebackup` into an empty directory, or `pg_rewind` on a former primary. Returns `None` on failure.
     fn make_standby(&mut self, host: usize, leader: Option<usize>) -> Option<()> {
         let Folder { tip, led, .. } = self.members[host].folder;
         let fetch = |leader, door| self.log_behind(leader, door).filter(|_| self.reaches(host, leader));

@@ -1,6 +1,7 @@
-//! One replicated database in virtual time: the shipped agent, guard, driver and kernel around a model of PostgreSQL.
+//! One replicated database in virtual time: the real agent, watchdog, coordinator and planner around a model of
+//! PostgreSQL.
 //!
-//! Every decision is taken by the code that ships. The shells that do IO for it are modelled: `docs/simulation.md` says how.
+//! Production code makes every decision. Only the I/O is modelled; see `docs/reference/scenarios.md`.
 
 mod check;
 mod controller;
@@ -25,19 +26,19 @@ use check::Rule;
 use std::collections::BTreeSet;
 use world::World;
 
-/// What one seed came to.
+/// The result of one seed.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
-    /// SHA-256 over its faults, steps and acknowledged writes with their times: two runs of one seed share it.
+    /// SHA-256 over the timed faults, steps and acknowledged writes. Equal for two runs of one seed.
     pub hash: [u8; 32],
-    /// What happened, where a trace was asked for.
+    /// The trace, if requested.
     pub lines: Vec<String>,
     seed: u64,
     synchronous: bool,
     lasted: Nanos,
     broken: Vec<(Rule, String)>,
     injected: Vec<scenario::What>,
-    /// Which points controllers came to after the first fault.
+    /// Crash points that controllers reached after the first fault.
     points: BTreeSet<controller::CrashPoint>,
     blocked: BTreeSet<&'static str>,
     promotions: u64,
@@ -46,17 +47,18 @@ pub struct Outcome {
     acknowledged: u64,
     longest_pause: Nanos,
     lost: u64,
-    /// Under a break-glass.
+    /// Writes lost under a break-glass.
     lost_by_consent: u64,
 }
 
-/// Plays one seed until its faults are over and the database is whole, or a rule is broken. With `trace` its lines are kept.
+/// Runs one seed until the database has recovered from its faults or a rule is violated. `trace` records the trace
+/// lines.
 #[must_use]
 pub fn run(scenario: &Scenario, seed: u64, trace: bool) -> Outcome {
     World::new(&scenario.spec, seed, trace).play(&scenario.spec).outcome
 }
 
-/// Plays these seeds on all cores; the outcomes are in the order of the seeds.
+/// Runs these seeds on all cores and returns the outcomes in seed order.
 #[must_use]
 pub fn run_all(scenario: &Scenario, seeds: &[u64]) -> Vec<Outcome> {
     crate::run::on_all_cores(seeds, |seed| run(scenario, seed, false))
@@ -70,7 +72,7 @@ impl World {
             while self.outcome.broken.is_empty() && !self.is_whole() {
                 if self.now > self.faults.last + within.0 {
                     let phase = &self.store.kept.record.phase;
-                    self.broke(Rule::Recovery, &format!("not whole {within} after the last fault: {phase:?}"));
+                    self.broke(Rule::Recovery, &format!("not recovered {within} after the last fault: {phase:?}"));
                 }
                 self.play_until(self.now + SECOND);
             }

@@ -12,23 +12,23 @@ use tidegate_domain::{Lsn, MemberId, Members, Sample, Stamp, SyncMode, Wall};
 use tidegate_failover::core::Replica;
 use tidegate_failover::core::agent::{Door, Senses, Session};
 
-/// The size of a file of the log, in bytes.
+/// Size of a WAL segment, in bytes.
 const SEGMENT: u64 = 16 << 20;
-/// How late the log reaches a standby that is `behind`.
+/// WAL delay for a standby with the `behind` fault.
 const BEHIND: Nanos = 6 * SECOND;
-/// A standby that has said nothing for so long no longer streams.
+/// A standby that is silent for this long no longer counts as streaming.
 const SENDER_TIMEOUT: Nanos = 5 * SECOND;
-/// `max_connections`: so many commits can wait for standbys.
+/// `max_connections`: the number of commits that can wait for standbys.
 const WAITING_MAX: usize = 100;
 
-/// What outlives the processes.
+/// The data directory, which outlives the processes.
 #[derive(Default)]
 pub(super) struct Folder {
-    /// The end of the flushed log; none: there is no data.
+    /// The end of the flushed WAL. `None` if there is no data.
     pub(super) tip: Option<Point>,
     /// `standby.signal`.
     pub(super) standby: bool,
-    /// It was a primary, and has neither followed another since nor been rewound.
+    /// It was a primary and has not followed another or been rewound since.
     pub(super) led: bool,
     /// `primary_conninfo`.
     pub(super) follows: Option<usize>,
@@ -36,18 +36,18 @@ pub(super) struct Folder {
     pub(super) sync: SyncMode,
 }
 
-/// One that runs.
+/// A running PostgreSQL.
 pub(super) struct Postgres {
-    /// It takes connections.
+    /// Whether it accepts connections.
     pub(super) ready: bool,
     replayed: Point,
     has_streamed: bool,
-    /// It has written its last record, and ends when its standbys have that.
+    /// It has written its last record and exits once its standbys have it.
     shuts_down: bool,
-    /// `pg_stat_replication`: how far each standby has flushed, and when it said so.
+    /// `pg_stat_replication`: each standby's flush position and when it was reported.
     flushed: BTreeMap<MemberId, (Lsn, Nanos)>,
     waiting: VecDeque<(Session, Point)>,
-    /// At the heartbeat before: how far it was, and for whom it waited.
+    /// The position and the synchronous standbys at the previous heartbeat.
     before: Option<(Lsn, Members)>,
 }
 
@@ -58,7 +58,7 @@ pub(super) enum Input {
     Promote(Stamp),
     Commit(Session),
     Heartbeat(Wall),
-    /// From this primary, its log up to here.
+    /// WAL from this primary, up to this point.
     Log(usize, Point),
     Flushed(usize, Point),
 }
@@ -70,7 +70,7 @@ impl World {
         let Some(replayed) = self.members[host].folder.tip.filter(|_| can) else {
             return self.post(after, host, Event::Guard(guard::Input::Stop));
         };
-        // No statement waits for a server that is not there.
+        // Drop statements queued while the server was down.
         self.process(host, Part::Postgres).end();
         let (flushed, waiting) = (BTreeMap::new(), VecDeque::new());
         self.members[host].postgres = Some(Postgres {
@@ -92,7 +92,7 @@ impl World {
         }
     }
 
-    /// It ends by itself, and its guard sees that.
+    /// PostgreSQL exits by itself, and its watchdog notices.
     pub(super) fn crash_postgres(&mut self, host: usize) {
         if self.members[host].postgres.is_some() {
             self.end_postgres(host);
@@ -100,12 +100,12 @@ impl World {
         }
     }
 
-    /// The one that would answer a query now.
+    /// The member's PostgreSQL, if it would answer a query now.
     fn answering(&self, host: usize) -> Option<&Postgres> {
         self.members[host].postgres.as_ref().filter(|postgres| postgres.ready && self.runs(host, Part::Postgres))
     }
 
-    /// What a standby says of itself.
+    /// A standby's reported status.
     pub(super) fn replica(&self, host: usize) -> Option<Replica> {
         let (postgres, folder) = (self.answering(host)?, &self.members[host].folder);
         let tip = folder.tip.filter(|_| folder.standby)?;
@@ -119,7 +119,7 @@ impl World {
         })
     }
 
-    /// The log of the primary on `host`, if its gate lets somebody in at `door` now.
+    /// The WAL of the primary on `host`, if its gate currently admits connections at `door`.
     pub(super) fn log_behind(&self, host: usize, door: Door) -> Option<Point> {
         let member = &self.members[host];
         self.answering(host).filter(|_| !member.folder.standby && self.runs(host, Part::Agent))?;
@@ -140,7 +140,7 @@ impl World {
             _ if !postgres.ready => {}
             (Input::Promote(_) | Input::Log(..), false)
             | (Input::Commit(_) | Input::Heartbeat(_) | Input::Flushed(..), true) => {}
-            // A log that cannot be written is a PANIC.
+            // Failing to write WAL is a PANIC.
             _ if full => self.crash_postgres(host),
             (Input::Promote(stamp), true) => {
                 member.folder.tip = Some(self.wal.fork(tip, stamp.epoch.0 as u32));
@@ -212,7 +212,7 @@ impl World {
         }
     }
 
-    /// A standby takes only a log that continues its own.
+    /// A standby only accepts WAL that continues its own.
     fn receive(&mut self, host: usize, from: usize, tip: Point, log: Point) {
         let (replays, member) = (!self.has(host, What::ReplayPaused), &mut self.members[host]);
         let Some(postgres) = &mut member.postgres else { return };
@@ -226,7 +226,7 @@ impl World {
         }
     }
 
-    /// Answers the commits that enough standbys hold.
+    /// Acknowledges the commits that enough standbys have flushed.
     fn release_commits(&mut self, host: usize) {
         let sync = self.members[host].folder.sync;
         while let Some(Postgres { waiting, flushed, .. }) = &mut self.members[host].postgres

@@ -1,19 +1,19 @@
-//! What all seeds of a scenario came to, for people.
+//! A readable summary of all seeds of a scenario.
 
 use super::{Outcome, Scenario};
 use crate::units::{SECOND, Share};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Of so many seeds that broke something it is told what.
+/// Maximum number of failing seeds printed in detail.
 const TOLD: usize = 5;
 
-/// The counts over many seeds, and for those that broke a rule the command that plays them again.
+/// Totals over many seeds, with the command to reproduce each failure.
 #[derive(Debug, Clone, Copy)]
 pub struct Report<'a> {
-    /// What was played.
+    /// The scenario that ran.
     pub scenario: &'a Scenario,
-    /// How the command line names it.
+    /// Its name on the command line.
     pub named: &'a str,
     /// One for each seed.
     pub outcomes: &'a [Outcome],
@@ -34,7 +34,7 @@ impl Report<'_> {
         self.sum(|o| o.promotions == 0 && o.blocked.is_empty())
     }
 
-    /// The expected share of seeds without an attempt, if it is missed. One seed is no share.
+    /// The limit on seeds without a promotion attempt, if it was exceeded. A single seed never counts.
     fn missed_share(&self) -> Option<Share> {
         let (never, all) = (self.never_attempted(), self.outcomes.len() as u64);
         let limit = self.scenario.spec.expect.never_attempted_below;
@@ -44,7 +44,7 @@ impl Report<'_> {
     fn counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, seeds, never) = (&self.scenario.name, self.outcomes.len(), self.never_attempted());
         let (minutes, faults) = (self.sum(|o| o.lasted / SECOND) / 60, self.sum(|o| o.injected.len() as u64));
-        writeln!(f, "{name}: {seeds} seeds, {minutes} minutes of virtual time, {faults} faults and acts of people")?;
+        writeln!(f, "{name}: {seeds} seeds, {minutes} minutes of virtual time, {faults} faults and operator actions")?;
         let (promoted, all, planned) =
             (self.sum(|o| o.promotions > 0), self.sum(|o| o.promotions), self.sum(|o| o.switchovers));
         writeln!(f, "  promoted: {promoted} seeds ({all} promotions, {planned} of them planned)")?;

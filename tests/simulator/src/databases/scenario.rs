@@ -1,4 +1,4 @@
-//! The file of a scenario about one database: its shapes, its faults, and what is expected.
+//! The file format of a database scenario: cluster shapes, faults and expectations.
 
 use crate::units::{Length, Share, Span};
 use anyhow::{Context, Result, anyhow, ensure};
@@ -7,13 +7,13 @@ use std::path::Path;
 
 const KIND: &str = "DatabaseScenario";
 
-/// A scenario as its file says it. `docs/simulation.md` explains every key.
+/// A parsed scenario file. `docs/reference/scenarios.md` explains every key.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Scenario {
     api_version: String,
     kind: String,
-    /// What it is called in reports.
+    /// The name shown in reports.
     pub name: String,
     pub(super) spec: Spec,
 }
@@ -22,9 +22,9 @@ pub struct Scenario {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Spec {
     pub(super) about: String,
-    /// The seeds take turns among them.
+    /// Seeds rotate through these.
     pub(super) shapes: Vec<Shape>,
-    /// Of a message between two machines.
+    /// Latency of a message between two hosts.
     pub(super) delay: Span,
     #[serde(default)]
     pub(super) faults: Vec<Fault>,
@@ -45,7 +45,7 @@ pub(super) struct Shape {
 #[serde(deny_unknown_fields)]
 pub(super) struct Draw {
     pub(super) count: u8,
-    /// That each of the draws takes place; none: all do.
+    /// Probability of each draw. Defaults to always.
     pub(super) chance: Option<Share>,
     pub(super) among: Vec<Fault>,
 }
@@ -61,14 +61,14 @@ pub(super) struct Expect {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Fault {
-    /// From the start, from `when`, or from the fault in whose `then` it stands.
+    /// Offset from the start, from `when`, or from the parent fault.
     pub(super) at: Span,
     pub(super) when: Option<When>,
-    /// None: for ever.
+    /// `None` means forever.
     pub(super) lasts: Option<Span>,
     pub(super) what: What,
     pub(super) of: Whom,
-    /// Which processes of a member are killed or paused; empty: all.
+    /// The member's processes to kill or pause. Empty means all.
     #[serde(default)]
     pub(super) only: Vec<Part>,
     #[serde(default)]
@@ -121,14 +121,14 @@ pub(super) enum Whom {
     Standbys,
     Candidate,
     Spare,
-    /// Whom the fault hit in whose `then` this one stands.
+    /// The host that the parent fault hit.
     Same,
     Controller,
     Controllers,
     Store,
 }
 
-/// A process on a member's machine.
+/// A process on a member's host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Part {
@@ -138,10 +138,10 @@ pub(super) enum Part {
 }
 
 impl Scenario {
-    /// Reads the file at `path`; none if it is a scenario of another kind.
+    /// Reads the file at `path`. Returns `None` if it is another kind of scenario.
     ///
     /// # Errors
-    /// When it cannot be read or is faulty: names the file, the key and the fix.
+    /// If it is unreadable or invalid. The error names the file, the key and the fix.
     pub fn read(path: &Path) -> Result<Option<Self>> {
         #[derive(Deserialize)]
         struct Head {
@@ -153,7 +153,7 @@ impl Scenario {
         ours.then(|| Self::parse(&text).with_context(at)).transpose()
     }
 
-    /// What it shows, in one line.
+    /// A one-line description.
     #[must_use]
     pub fn about(&self) -> &str {
         &self.spec.about
@@ -178,11 +178,11 @@ impl Scenario {
     }
 }
 
-/// Refuses a fault that would do nothing to whom it names.
+/// Rejects faults that do not apply to their target.
 fn check(faults: &[Fault], key: &str, before: Option<Whom>) -> Result<()> {
     for (i, fault) in faults.iter().enumerate() {
         let of = if fault.of == Whom::Same { before } else { Some(fault.of) };
-        let of = of.with_context(|| format!("{key}[{i}].of: `same` stands only under `then`; name somebody"))?;
+        let of = of.with_context(|| format!("{key}[{i}].of: `same` is only valid under `then`; name a target"))?;
         let member = !matches!(of, Whom::Controller | Whom::Controllers | Whom::Store);
         let (fits, fix) = match fault.what {
             What::Kill | What::Pause | What::CutOff | What::CutFromMembers | What::SlowNetwork => (true, ""),

@@ -26,16 +26,16 @@ pub(super) struct Store {
     pub(super) backup: Record,
 }
 
-/// Each carries the number or the time by which the caller knows its answer.
+/// Each request carries a number or time by which the caller matches the response.
 pub(super) enum Input {
     Read(Caller, u64),
-    /// The next record, under the revision that it is to replace.
+    /// The next record, with the revision it must replace.
     Keep(Caller, u64, Box<Kept>),
     Renew(Caller, Mono, Claim),
 }
 
 impl Store {
-    /// As `replica-agent found` leaves it.
+    /// The state after `replica-agent found`.
     pub(super) fn found(shape: Shape) -> Self {
         let (life, first) = (Incarnation(0), MemberId(0));
         let members = (0..shape.members).map(MemberId).collect();
@@ -56,7 +56,7 @@ impl Store {
         Self { backup: record.clone(), kept: Kept { record, life, revision: 1 } }
     }
 
-    /// The backup comes back, in a new incarnation.
+    /// Restores the backup under a new incarnation.
     pub(super) fn restore(&mut self) {
         let Kept { life, revision, .. } = self.kept;
         self.kept = Kept { record: self.backup.clone(), life: Incarnation(life.0 + 1), revision: revision + 1 };

@@ -1,4 +1,4 @@
-//! Many seeds, a mutation for each checker, and stories that would take days, or luck, with real parts.
+//! Many seeds, a mutation for each checker, and scenarios that would take days or luck with real components.
 
 use super::check::{Mutation, Rule};
 use super::controller::{CrashPoint, Deed, Trap};
@@ -26,7 +26,7 @@ fn story(shape: &str, faults: &[&str]) -> Scenario {
         .unwrap()
 }
 
-/// Plays a story in which no rule may break.
+/// Runs a scenario and asserts that no rule is violated.
 fn played(scenario: &Scenario, seed: u64, trap: Option<Trap>) -> (Outcome, Record) {
     let mut world = World::new(&scenario.spec, seed, true);
     world.trap = trap;
@@ -107,9 +107,9 @@ fn seeds_that_attempt_nothing_do_not_hold() {
     assert!(!report.holds() && report.to_string().contains("never attempted: 2 seeds"), "{report}");
 }
 
-/// Plays each story undisturbed, then once for every point that a controller came to, with `what` done to it there.
+/// Runs each scenario undisturbed, then once per crash point reached, injecting `what` there.
 fn at_every_point(shape: &str, what: What, seconds: u64) {
-    // Without a rival the choice does not hang on who received the last record.
+    // With a single viable standby, the choice does not depend on which received the last record.
     let no_rival = "{ at: 10s, lasts: 25s, what: walsender-stopped, of: standby }";
     let blocked = "{ when: fencing, at: 0s, lasts: 20s, what: forbid, of: standbys }";
     let candidate_dies = "{ when: promoting, at: 0s, lasts: 20s, what: kill, of: candidate }";
@@ -135,10 +135,10 @@ fn at_every_point(shape: &str, what: What, seconds: u64) {
         }
     }
     println!("{what:?} at {count} points");
-    // A first lease is kept by the agent.
+    // The agent stores the first lease.
     for cue in tidegate_failover::core::TABLE.iter().map(|row| row.cue).filter(|cue| *cue != Cue::Leased) {
         let around = [CrashPoint::Before(Deed::Keep(cue)), CrashPoint::After(Deed::Keep(cue))];
-        assert!(around.iter().all(|point| tried.contains(point)), "no story has the step {cue:?}");
+        assert!(around.iter().all(|point| tried.contains(point)), "no scenario has the step {cue:?}");
     }
 }
 
@@ -169,7 +169,7 @@ fn an_agent_that_is_dead_for_days_does_not_cost_the_primary_when_the_store_goes(
     let (outcome, record) = store_goes_after("48h");
     assert_eq!((record.stamp.epoch, record.roster.acknowledged.len()), (Epoch(1), 2));
     assert!(!outcome.lines.iter().any(|line| line.contains("the gate closes")) && outcome.longest_pause < 2 * SECOND);
-    assert!(store_goes_after("1s").0.longest_pause > 25 * SECOND, "before it is struck, it does");
+    assert!(store_goes_after("1s").0.longest_pause > 25 * SECOND, "before the standby is removed from the quorum, it does");
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_faulty_file_is_refused_with_its_key() {
     for (right, wrong, said) in [
         ("members: 3", "members: 1", "spec.shapes[0].members: write 2 to 9"),
         ("backup, of: store", "backup, of: primary", "spec.faults[0].of: this fault needs `store`"),
-        ("kill, of: primary }", "kill, of: same }", "spec.random[0].among[0].of: `same` stands only under `then`"),
+        ("kill, of: primary }", "kill, of: same }", "spec.random[0].among[0].of: `same` is only valid under `then`"),
         ("delay:", "dealy:", "dealy"),
     ] {
         let error = Scenario::parse(&SHIPPED.replacen(right, wrong, 1)).unwrap_err().to_string();

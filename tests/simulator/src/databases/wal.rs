@@ -1,4 +1,5 @@
-//! All write-ahead logs of a run, as one tree: each promotion begins a branch. A data folder is a point in it.
+//! All write-ahead logs of a run as one tree. Each promotion starts a branch, and a data directory is a point in the
+//! tree.
 
 use tidegate_domain::{Lsn, Position, Wall};
 
@@ -11,7 +12,7 @@ pub(super) struct Point {
     branch: usize,
     pub(super) system: u64,
     pub(super) position: Position,
-    /// What the heartbeat row says here.
+    /// The value of the heartbeat row at this point.
     pub(super) heartbeat: Option<Wall>,
 }
 
@@ -26,7 +27,7 @@ pub(super) struct Wal {
 }
 
 impl Wal {
-    /// A database with a system identifier of its own, whose log has come as far as `position`.
+    /// Creates a database with a new system identifier and WAL up to `position`.
     pub(super) fn initdb(&mut self, position: Position) -> Point {
         let branch = self.branches.len();
         self.branches.push(Branch { from: None, end: position.lsn });
@@ -40,7 +41,7 @@ impl Wal {
         Point { branch: self.branches.len() - 1, position: Position { timeline, lsn }, ..from }
     }
 
-    /// One more record. Who writes where another has written begins another history under the same timeline.
+    /// Appends a record. Writing where another server already wrote forks the history within the same timeline.
     pub(super) fn append(&mut self, mut tip: Point) -> Point {
         if self.branches[tip.branch].end != tip.position.lsn {
             return self.fork(tip, tip.position.timeline);

@@ -1,6 +1,7 @@
-//! Machines, their processes and the network between them, in virtual time.
+//! Hosts, processes and the network in virtual time.
 //!
-//! Owns the order of events. A paused process gets its events when it wakes; a killed one never gets those of its former life.
+//! A paused process gets its events when it resumes. A killed one never gets events addressed to its previous
+//! incarnation.
 
 use super::check::{Checks, Mutation};
 use super::controller::{Controller, Trap};
@@ -21,12 +22,12 @@ use std::ops::Range;
 use tidegate_domain::{Lsn, MemberId, Mono, Position, Wall};
 use tidegate_failover::core::Times;
 
-/// Between two processes of one machine.
+/// Latency between two processes on one host.
 const LOCAL: Nanos = MILLI / 10;
 /// Unix milliseconds at which every run begins.
 const BEGIN: i64 = 1_800_000_000_000;
 
-/// What happens, and to which process.
+/// An event, tagged with the process that handles it.
 pub(super) enum Event {
     Agent(member::Input),
     Guard(guard::Input),
@@ -37,7 +38,8 @@ pub(super) enum Event {
 }
 
 impl Event {
-    /// Which of its machine's processes takes it. Controllers and the store are alone on theirs; faults need none.
+    /// The index of the process on its host. Controllers and the store have a host to themselves; faults need no
+    /// process.
     fn process(&self) -> Option<usize> {
         match self {
             Self::Agent(_) | Self::Controller(_) | Self::Store(_) => Some(Part::Agent as usize),
@@ -50,7 +52,7 @@ impl Event {
 
 #[derive(Default)]
 pub(super) struct Process {
-    /// By how many faults.
+    /// Number of active faults that have killed it.
     pub(super) killed: u32,
     pub(super) paused: u32,
     pub(super) life: u32,
@@ -62,7 +64,7 @@ impl Process {
         self.killed == 0 && self.paused == 0
     }
 
-    /// Whatever was on its way to it is lost.
+    /// Starts a new incarnation, dropping all pending events.
     pub(super) fn end(&mut self) {
         self.life += 1;
         self.held.clear();
@@ -73,18 +75,18 @@ impl Process {
 pub(super) struct Host {
     pub(super) clock: Clock,
     pub(super) processes: [Process; 3],
-    /// The faults that last now.
+    /// The active faults.
     pub(super) troubles: Vec<What>,
 }
 
-/// Who waits for an answer: one life of an agent or of a controller.
+/// The incarnation of an agent or controller that is waiting for a response.
 #[derive(Clone, Copy)]
 pub(super) struct Caller {
     pub(super) host: usize,
     life: u32,
 }
 
-/// Events by time, and within one time in the order in which they were posted. They are large, so the heap holds their slots.
+/// Events ordered by time, then by posting order. They are large, so the heap holds slot indexes.
 #[derive(Default)]
 struct Queue {
     due: BinaryHeap<Reverse<(Nanos, u64, usize)>>,
@@ -98,7 +100,7 @@ pub(super) struct World {
     pub(super) rng: StdRng,
     pub(super) trace: Trace,
     pub(super) shape: Shape,
-    /// The members, a spare one, the controllers, the store.
+    /// The members, one spare, the controllers, then the store.
     pub(super) hosts: Vec<Host>,
     pub(super) members: Vec<Member>,
     pub(super) controllers: Vec<Controller>,
@@ -119,7 +121,7 @@ pub(super) fn id(host: usize) -> MemberId {
 }
 
 impl World {
-    /// A database that was just founded on its first member. Nothing runs yet.
+    /// A database just initialised on its first member. Nothing runs yet.
     pub(super) fn new(spec: &Spec, seed: u64, dense: bool) -> Self {
         let shape = spec.shapes[(seed % spec.shapes.len() as u64) as usize];
         let (mut rng, mut wal) = (StdRng::seed_from_u64(seed), Wal::default());
@@ -180,7 +182,7 @@ impl World {
         Wall(BEGIN + self.hosts[host].clock.wall_ms(self.now))
     }
 
-    /// How long until this host's clock says `at`.
+    /// Virtual time until this host's clock reads `at`.
     pub(super) fn until(&self, host: usize, at: Mono) -> Nanos {
         self.hosts[host].clock.when(at.0).saturating_sub(self.now)
     }
@@ -202,7 +204,7 @@ impl World {
         });
     }
 
-    /// Has `event` happen on `host` after so long.
+    /// Schedules `event` on `host` after a delay.
     pub(super) fn post(&mut self, after: Nanos, host: usize, event: Event) {
         let life = event.process().map_or(0, |process| self.hosts[host].processes[process].life);
         let queue = &mut self.queue;
@@ -215,7 +217,7 @@ impl World {
         queue.due.push(Reverse((self.now + after, queue.posted, slot)));
     }
 
-    /// To another process of the same machine: in order, and never lost.
+    /// Sends to another process on the same host, in order and without loss.
     pub(super) fn hand(&mut self, host: usize, event: Event) {
         self.post(LOCAL, host, event);
     }
@@ -229,7 +231,7 @@ impl World {
         !cut(from, to) && !cut(to, from)
     }
 
-    /// Over the network, where messages overtake each other.
+    /// Sends over the network, which may reorder messages.
     pub(super) fn send(&mut self, from: usize, to: usize, event: Event) {
         if self.reaches(from, to) {
             let slow = self.has(from, What::SlowNetwork) || self.has(to, What::SlowNetwork);
@@ -250,7 +252,7 @@ impl World {
         }
     }
 
-    /// Plays all that happens up to `end`.
+    /// Processes all events up to `end`.
     pub(super) fn play_until(&mut self, end: Nanos) {
         while let Some(Reverse((at, _, slot))) = self.queue.due.peek().copied().filter(|next| next.0.0 <= end) {
             self.queue.due.pop();

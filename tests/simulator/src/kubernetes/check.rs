@@ -6,7 +6,7 @@ use tidegate_domain::{ClassIx, Fleet, Health, Plan, PoolIx, RegionIx, WorkloadRo
 use tidegate_store::Store;
 use tidegate_store::record::{output_hash, read_input};
 
-/// An agent that has not reported for this long is silent beyond doubt.
+/// An agent that has not reported for this long is certainly silent.
 const SILENT_MS: u64 = 6_000;
 
 fn permitted(fleet: &Fleet, classes: &[ClassIx], region: RegionIx) -> bool {
@@ -25,7 +25,7 @@ impl World {
         splits.map(|split| self.sent(fleet, split, fleet.cluster_of(pool).region)).sum()
     }
 
-    /// Before an agent writes `wanted`.
+    /// Checks a replica count before an agent writes it.
     pub(super) fn check_write(&mut self, fleet: &Fleet, pool: PoolIx, wanted: u32) {
         let (placement, name, now) = (fleet.placement_of(pool), fleet.pool_name(pool), self.now);
         let pods = self.pods(fleet, pool).clone();
@@ -61,7 +61,7 @@ impl World {
         }
     }
 
-    /// Before a plan is published.
+    /// Checks a plan before it is published.
     pub(super) fn check_plan(&mut self, fleet: &Fleet, plan: &Plan) {
         for split in &plan.splits {
             let mut regions = split.weights.iter().map(|w| w.region).chain(split.spill.iter().flatten().copied());

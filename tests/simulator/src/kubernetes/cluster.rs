@@ -67,14 +67,14 @@ pub(super) struct FakeCluster {
     pub(super) down: bool,
     /// Its pods serve, but its agent neither reports nor writes.
     pub(super) agent_down: bool,
-    /// When it last reported, and what.
+    /// The time and content of its last report.
     pub(super) reported: (u64, BTreeMap<DeploymentName, PoolObservation>),
     /// Thousandths of a pod that it may still create.
     credit: u64,
 }
 
 impl FakeCluster {
-    /// Creates missing pods for `elapsed` milliseconds, in turn among the Deployments.
+    /// Creates missing pods for `elapsed` milliseconds, round-robin over the Deployments.
     pub(super) fn create_pods(
         &mut self,
         now: u64,

@@ -1,6 +1,6 @@
-//! Workloads in virtual time: the shipped controller, planner and store around models of clusters, probers and a proxy.
+//! Workloads in virtual time: the real controller, planner and store around models of clusters, probers and a proxy.
 //!
-//! Every run checks I6 and I17 against the state of the modelled clusters, not against what the planner believes.
+//! Every run checks I6 and I17 against the modelled clusters' actual state, not the planner's view of it.
 
 mod check;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The shipped scenarios about workloads.
+//! The built-in Kubernetes workload scenarios.
 
 use super::world::World;
 use crate::run::on_all_cores;
@@ -14,12 +14,12 @@ pub struct Scenario {
     pub name: &'static str,
     /// For `--list`.
     pub about: &'static str,
-    /// Whether seeds make a difference.
+    /// Whether the result depends on the seed.
     pub seeded: bool,
     play: fn(u64) -> Result<(World, String)>,
 }
 
-/// Every one.
+/// All workload scenarios.
 pub const SCENARIOS: [Scenario; 2] = [
     Scenario {
         name: "workloads",
@@ -51,7 +51,7 @@ pub struct Outcome {
 }
 
 impl Scenario {
-    /// Plays the seeds on all cores; the outcomes are in their order.
+    /// Runs the seeds on all cores and returns the outcomes in seed order.
     #[must_use]
     pub fn run(&self, seeds: &[u64]) -> Vec<Outcome> {
         on_all_cores(seeds, |seed| {
@@ -108,7 +108,7 @@ fn random_faults(seed: u64) -> Result<(World, String)> {
             1 => cluster.deployments.values_mut().for_each(|deployment| deployment.broken_image = on),
             2 => cluster.deployments.values_mut().for_each(|deployment| deployment.readiness_lost = on),
             3 => providers.iter().for_each(|each| world.set_provider_down(each, on && *each == provider)),
-            // A refusal is an answer too.
+            // The request may be denied, which is fine here.
             4 if on => _ = world.drain(provider),
             4 => _ = world.restore(provider),
             5 => world.restart_server()?,
@@ -186,5 +186,5 @@ fn cold_start(_: u64) -> Result<(World, String)> {
         ));
         last = Some(world);
     }
-    Ok((last.context("nothing was played")?, lines.join("\n")))
+    Ok((last.context("nothing ran")?, lines.join("\n")))
 }

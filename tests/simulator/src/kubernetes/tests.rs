@@ -1,4 +1,4 @@
-//! The behaviour of workloads, one rule per test. The checks of I6 and I17 run in each.
+//! Workload behaviour, one rule per test. Every test also checks I6 and I17.
 
 use super::SCENARIOS;
 use super::cluster::FakeDeployment;

@@ -37,7 +37,7 @@ pub(super) struct World {
     pub(super) demand_percent: u64,
     /// Proxies report their load.
     pub(super) proxies_report: bool,
-    /// The last published plan, and the one by which proxies and agents act.
+    /// The last published plan, and the one that proxies and agents currently follow.
     pub(super) published: Option<(Arc<Fleet>, Arc<Plan>)>,
     pub(super) applied: Option<(Arc<Fleet>, Arc<Plan>)>,
     /// The journal, as lines.

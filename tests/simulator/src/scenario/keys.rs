@@ -1,6 +1,5 @@
-//! One fault as it is written: each key that belongs to some kinds alone, with its line.
-//!
-//! Owns which key belongs to which kind. Refuses one that would change nothing: whoever wrote it expects something of it.
+//! A fault as written in the file. A key that does not apply to the fault's kind is rejected with its line number,
+//! since its author expected it to have an effect.
 
 use super::{Fault, How, What};
 use crate::units::{Drift, Length, Share, Span, whole};
@@ -37,7 +36,7 @@ pub(super) struct Written {
     regions: Key<Count>,
 }
 
-/// Whose each key is, and what to say where it stands elsewhere.
+/// The kinds each key applies to, and the message when it is used with another.
 const OWN: &[(&str, &[What], &str)] = &[
     ("how", &[What::Down, What::Api, What::StoreAway], "only `down`, `api` and `store-away` happen in several ways"),
     (
@@ -87,7 +86,7 @@ impl From<Written> for Fault {
 }
 
 impl Fault {
-    /// The first key that does not belong to this kind: its line, and what is to be done.
+    /// The first key that does not apply to this kind: its line and an error message.
     pub(super) fn foreign(&self) -> Option<(u64, String)> {
         let own = |name: &str| OWN.iter().find(|(key, ..)| *key == name);
         self.keys.iter().find_map(|(name, line)| {

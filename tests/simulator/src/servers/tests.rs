@@ -1,4 +1,4 @@
-//! Several servers in virtual time: what they promise holds, and each checker trips on what it watches for.
+//! Several servers in virtual time: their guarantees hold, and each checker trips when it should.
 
 use crate::run::{self, Outcome};
 use crate::scenario::Scenario;
@@ -28,7 +28,7 @@ fn play(faults: &str, seed: u64) -> Outcome {
     run::run(&scenario, &run::fleet(&scenario).unwrap(), seed, false).unwrap()
 }
 
-/// A whole run, in which `change` is done to the world before anything happens: what is said against it.
+/// Runs a scenario, applying `change` to the world before the first fault. Returns the world and its violations.
 fn changed(faults: &str, seed: u64, change: fn(&mut World)) -> (World, String) {
     let scenario = scenario(faults);
     let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), seed, false).unwrap();
@@ -46,7 +46,7 @@ fn a_driver_that_dies_is_followed_and_no_weight_moves_by_it() {
         let outcome = play(crash, seed);
         assert_eq!((outcome.broken, outcome.moves), (vec![], 0), "seed {seed}");
         let waited = outcome.drivers[0];
-        assert!(outcome.drivers.len() == 1 && waited > SECOND, "a silence was waited for: {waited} ns");
+        assert!(outcome.drivers.len() == 1 && waited > SECOND, "the election waited for a heartbeat timeout: {waited} ns");
     }
     assert_eq!(play(crash, 7).hash, play(crash, 7).hash, "one seed gives one trace");
 }
@@ -61,7 +61,7 @@ fn the_cloud_of_the_driver_dies_with_it_and_every_edge_has_left_it_in_time() {
     }
 }
 
-/// A question to the store takes up to a fifth of a second there: to its leader, and from that to most of the members.
+/// A store request takes up to 200 ms here: to the store's leader, then to a majority.
 #[test]
 fn servers_far_from_each_other_take_over_in_time_and_send_no_edge_away() {
     let far = |faults: &str| {
@@ -73,7 +73,7 @@ fn servers_far_from_each_other_take_over_in_time_and_send_no_edge_away() {
         let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), seed, false).unwrap();
         assert_eq!((outcome.broken, outcome.drivers.len()), (vec![], 1), "seed {seed}");
     }
-    // All servers live, and plans follow each other.
+    // All servers stay up while new plans are published.
     let scenario = far("{ at: 35s, lasts: 15s, what: down, of: gcp/us-east4, how: refuse }");
     let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
     let generation = |world: &World| world.servers[0].controller.model().map_or(0, |model| model.generation);
@@ -92,28 +92,28 @@ fn a_store_that_stalls_for_two_seconds_moves_nothing() {
     let outcome = play("{ at: 35s, lasts: 2s, what: store-stall, of: server }", 1);
     assert_eq!((outcome.broken, outcome.moves), (vec![], 0));
     let full = play("{ at: 35s, lasts: 20s, what: store-full, of: server }", 1);
-    assert_eq!((full.broken, full.moves), (vec![], 0), "what stands goes on");
+    assert_eq!((full.broken, full.moves), (vec![], 0), "the current plan stays in use");
 }
 
-/// The late writes of these runs are real: a store that does not compare keeps them.
+/// These runs produce real late writes, which a store without comparisons accepts.
 #[test]
 fn i2_a_store_that_keeps_what_comes_late_trips() {
     let pause = "{ at: 35s, lasts: 8s, what: pause, of: driver }";
     for seed in 0..6 {
         let (world, said) = changed(pause, seed, |_| {});
         assert_eq!(said, "", "seed {seed}");
-        // The seed draws with what in hand it stands still; where there was nothing, it went on.
+        // The seed picks the store call at which the leader pauses. If none came, it never paused.
         if world.watch.terms.late == 0 {
             continue;
         }
         assert!(world.watch.terms.newest >= 2, "seed {seed}: another took over");
         let (_, said) = changed(pause, seed, |world| world.shelf.careless = true);
-        return assert!(said.contains("I2: term 1 had a write kept"), "seed {seed}: {said}");
+        return assert!(said.contains("I2: term 1 had a write accepted"), "seed {seed}: {said}");
     }
-    panic!("no driver woke late with a write in hand");
+    panic!("no leader resumed with a pending write");
 }
 
-/// One server, or most, do not see the store while the others move away from a place; then these die, and the edges come.
+/// Some servers lose the store while the others move traffic. Then the others die and the edges reconnect.
 #[test]
 fn i2_edges_that_take_what_is_older_trip() {
     for second in ["at: 46s, lasts: 10s, what: crash", "at: 32s, lasts: 30s, what: store-away, how: refuse"] {
@@ -121,7 +121,7 @@ fn i2_edges_that_take_what_is_older_trip() {
             "{{ at: 32s, lasts: 30s, what: store-away, of: server-1, how: refuse }}, {{ {second}, of: server-2 }},
     {{ at: 38s, lasts: 25s, what: down, of: gcp/us-east4, how: refuse }}, {{ at: 46s, lasts: 10s, what: crash, of: server-3 }}"
         );
-        assert_eq!(changed(&faults, 1, |_| {}).1, "", "a server that cannot know itself current offers them nothing");
+        assert_eq!(changed(&faults, 1, |_| {}).1, "", "a server that cannot confirm freshness offers them nothing");
         let (_, said) = changed(&faults, 1, |world| world.watch.terms.credulous = true);
         assert!(said.contains("I2: an edge goes from generation"), "{said}");
     }
@@ -139,13 +139,13 @@ fn moves_for_nothing_and_a_long_time_without_a_driver_are_told() {
     other.splits[0].weights.rotate_left(1);
     world.watch.plan(&fleet, &Arc::new(other), 40 * SECOND);
     let unmet = world.watch.unmet(&fleet, 0).join("; ");
-    assert!(unmet.contains("1 moves before anything was wrong with any place, expected at most 0"), "{unmet}");
+    assert!(unmet.contains("1 moves before any location had a fault, expected at most 0"), "{unmet}");
     world.run_until(60 * SECOND).unwrap();
     let unmet = world.watch.unmet(&fleet, 0).join("; ");
-    assert!(unmet.contains("from 50 s on nobody drove for"), "{unmet}");
+    assert!(unmet.contains("from 50 s there was no leader for"), "{unmet}");
 }
 
-/// A server on its own side of a lost way neither writes nor hears of it, and follows when the way is back.
+/// A leader cut off from the store is replaced, and becomes a follower when it reconnects.
 #[test]
 fn a_driver_without_a_way_to_the_store_is_followed_and_then_follows() {
     for what in ["store-away, how: refuse", "store-away, how: hang", "mute", "deaf"] {
@@ -192,7 +192,7 @@ fn a_file_with_several_servers_that_does_not_fit_says_how() {
         (
             "what: crash, of: driver",
             "what: store-stall, of: server-1",
-            "does not fit `of: server-1`: it is of `server`",
+            "does not fit `of: server-1`: it applies to `server`",
         ),
     ] {
         let said = refused(from, to);
@@ -201,7 +201,7 @@ fn a_file_with_several_servers_that_does_not_fit_says_how() {
     let alone =
         TEXT.replace("servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]", "server: azure/westeurope");
     let error = Scenario::parse(&alone.replace("FAULTS", ""), Path::new("several.yaml")).unwrap_err();
-    assert!(format!("{error:#}").contains("spec.expect.drivenWithin: one of several `servers` drives"), "{error:#}");
+    assert!(format!("{error:#}").contains("spec.expect.drivenWithin: needs several `servers`"), "{error:#}");
 }
 
 #[test]

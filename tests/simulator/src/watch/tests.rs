@@ -1,5 +1,5 @@
-//! Every checker is called: what may never be is kept and published by the door that the server's own effects go through, and the
-//! run says what it was.
+//! Checks that every checker is wired in: forged decisions are stored and published like a server's own, and the run
+//! must report each violation.
 
 use crate::run;
 use crate::scenario::Scenario;
@@ -26,17 +26,17 @@ spec:
 const ALONE: &str = "server: aws/eu-central-1";
 const AMONG: &str = "servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]";
 
-/// A decision that no kernel made.
+/// A forged decision.
 struct Forged {
     input: CycleInput,
     plan: Plan,
     kind: MoveKind,
-    /// Whether its moves are on record.
+    /// Whether its moves are recorded.
     told: bool,
 }
 
 impl Forged {
-    /// The first class at the first client group: all of it at these places, in basis points.
+    /// Sets the weights of the first class at the first client group, in basis points.
     fn weigh(&mut self, weights: &[(&str, u64)]) {
         let weight = |(name, share): &(&str, u64)| Weight {
             region: place(&self.input.fleet, name),
@@ -52,7 +52,7 @@ fn place(fleet: &Fleet, name: &str) -> RegionIx {
     fleet.regions.iter().position(|r| r.name.to_string() == name).unwrap().into()
 }
 
-/// Decides `after` the last cycle, keeps what came of it as the controller does, and publishes it.
+/// Forges a decision `after` the last cycle, stores it as the controller does, and publishes it.
 fn decide(world: &mut World, after: Millis, change: impl FnOnce(&mut Forged)) {
     let server = world.driver();
     let model = world.servers[server].controller.model().unwrap();
@@ -102,7 +102,7 @@ fn publish(world: &mut World, plan: Plan, generation: u64, decision: u64) {
     world.effect(server, Effect::Publish { fleet, plan: Arc::new(plan), generation, decision }).unwrap();
 }
 
-/// What a run says in the end, into which this was slipped.
+/// The violations of a run after `slip` has tampered with it.
 fn said(servers: &str, slip: impl FnOnce(&mut World)) -> Vec<String> {
     let scenario = Scenario::parse(&TEXT.replace("SERVERS", servers), Path::new("doors.yaml")).unwrap();
     let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
@@ -111,10 +111,10 @@ fn said(servers: &str, slip: impl FnOnce(&mut World)) -> Vec<String> {
     run::outcome(&scenario, &mut world, 1).broken
 }
 
-/// How a decision is changed.
+/// A mutation of a decision.
 type Change = fn(&mut Forged);
 
-/// From 60 % at aws and 40 % at gcp a tenth goes to azure: any kind of move may do that.
+/// A step that any kind of move may make: from 60 % aws and 40 % gcp, a tenth goes to azure.
 fn good(forged: &mut Forged) {
     forged.weigh(&[("aws/eu-central-1", 5_000), ("gcp/europe-west4", 4_000), ("azure/westeurope", 1_000)]);
 }
@@ -201,7 +201,7 @@ fn what_is_not_kept_or_goes_back_is_told() {
         publish(world, plan.clone(), generation - 1, decision);
         publish(world, plan, generation + 1, decision + 1);
     });
-    for words in ["I2: generation 1, decided under term 1, was published", "I12: decision 3 is not kept"] {
+    for words in ["I2: generation 1, decided under term 1, was published", "I12: decision 3 is not stored"] {
         assert!(said.iter().any(|s| s.contains(words)), "{words}: {said:?}");
     }
 }

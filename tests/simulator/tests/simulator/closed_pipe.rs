@@ -1,4 +1,4 @@
-//! Who has read enough closes the pipe: that is no fault.
+//! A reader that closes the pipe early is not an error.
 
 use std::process::{Command, Stdio};
 

@@ -1,4 +1,5 @@
-//! Many seeds over all shipped scenarios, as `cargo xtask simulate` deals them out, and one of each that is played alone.
+//! Runs many seeds over all built-in scenarios, distributed as in `cargo xtask simulate`, and one seed of each scenario
+//! marked `alone`.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,15 +7,15 @@ use tidegate_simulator::run::{self, Outcome, Together};
 use tidegate_simulator::scenario::Scenario;
 use tidegate_simulator::units::SECOND;
 
-/// As in the program.
+/// The same allocator as the program.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Too dear to be dealt out: so much is changed in the file that one seed takes seconds. What is expected stays.
+/// Edits that shrink the expensive scenarios to a few seconds per seed. Expectations are unchanged.
 const LIGHTER: &[(&str, &[(&str, &str)])] = &[
     // One of its three splits.
     ("split", &[("lasts: 10min", "lasts: 2min"), ("    - { at: 240s", "    # "), ("    - { at: 420s", "    # ")]),
-    // Thirty vantages and a tenth of the endpoints, over the same places; it ends before all is well again.
+    // Thirty vantages and a tenth of the endpoints in the same regions. It ends before full recovery.
     ("scale", &[("lasts: 2min", "lasts: 90s"), ("200, outside: 8, endpoints: 2000", "30, outside: 3, endpoints: 200")]),
 ];
 
@@ -25,7 +26,7 @@ fn files() -> Vec<PathBuf> {
     files
 }
 
-/// A hundred where the whole is tested; where a person waits for `cargo test`, one of each scenario.
+/// At least a hundred seeds in the full test run; one per scenario in a plain `cargo test`.
 fn seeds(scenarios: usize) -> u64 {
     let all = std::env::var_os("TIDEGATE_REAL_PARTS").is_some_and(|v| v == "required");
     if all { 100.max(scenarios as u64) } else { scenarios as u64 }
@@ -44,7 +45,7 @@ fn judge(scenario: &Scenario, outcomes: &[Outcome]) {
     for outcome in outcomes {
         let (name, seed, injected) = (&scenario.name, outcome.seed, outcome.injected());
         assert!(injected >= 3, "`{name}`, seed {seed}: {injected} faults");
-        // Short runs are for many seeds: then each is full of faults.
+        // Short scenarios are meant for many seeds, so each must be dense with faults.
         let lasts = scenario.spec.lasts.0;
         assert!(lasts >= 600 * SECOND || injected * 15 * SECOND >= lasts, "`{name}`, seed {seed}: {injected} faults");
     }
@@ -54,7 +55,7 @@ fn judge(scenario: &Scenario, outcomes: &[Outcome]) {
 fn every_scenario_holds_over_its_seeds() {
     let mut scenarios: Vec<Scenario> = files().iter().map(|f| Scenario::read(f).unwrap()).collect();
     scenarios.retain(|s| !s.spec.alone);
-    // Most play one seed each: the cores take turns among scenarios.
+    // Most scenarios run one seed, so parallelise over scenarios.
     let next = AtomicUsize::new(0);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
@@ -62,7 +63,7 @@ fn every_scenario_holds_over_its_seeds() {
             scope.spawn(|| {
                 while let Some((i, scenario)) = scenarios.iter().enumerate().nth(next.fetch_add(1, Ordering::Relaxed)) {
                     let candidate = run::fleet(scenario).unwrap();
-                    // Seeds that no other test plays.
+                    // Seeds that no other test uses.
                     let mine = (1_000..1_000 + seeds(scenarios.len())).filter(|s| *s as usize % scenarios.len() == i);
                     let outcomes: Vec<Outcome> =
                         mine.map(|seed| run::run(scenario, &candidate, seed, false).unwrap()).collect();
@@ -73,15 +74,15 @@ fn every_scenario_holds_over_its_seeds() {
     });
 }
 
-/// Seeds that found a fault which no other test meets.
+/// Seeds that found a bug no other test covers.
 const FOUND: &[(&str, u64)] = &[
-    // On its way back a class put 66 % on one provider, where 60 % are allowed.
+    // While moving back, a class put 66 % on one provider where 60 % is allowed.
     ("follows", 7),
-    // A living member was called down.
+    // A live member was declared down.
     ("mesh-10", 509),
-    // The edges that saw a place fail were subscribed to a server that did not drive.
+    // The edges that saw a region fail were subscribed to a follower.
     ("examples/bad-night", 1),
-    // A server that had pinged a prober for somebody else was taken to know it, and could read none of its reports.
+    // A server that had pinged a prober indirectly was assumed to know it, and could not read its reports.
     ("outlive", 5884),
 ];
 
@@ -113,10 +114,10 @@ fn every_scenario_that_is_played_alone_holds_in_a_lighter_form() {
         }
         let changes = LIGHTER.iter().find(|(of, _)| *of == name);
         let (_, changes) =
-            changes.unwrap_or_else(|| panic!("`{name}` is played by no test: say what makes it lighter"));
+            changes.unwrap_or_else(|| panic!("no test runs `{name}`: add a smaller variant for it"));
         let scenario = lighter(&file, changes);
         let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), 1_000, false).unwrap();
-        // What it is about has happened: a place was lost and found so, or a split healed.
+        // The scenario's event happened: an outage was detected, or a partition healed.
         let found = outcome.losses.iter().filter(|l| l.found.is_some()).count() + outcome.met.iter().flatten().count();
         assert_eq!((outcome.faults, found), (1, 1), "`{name}`");
         holds(&scenario, &[outcome]);

@@ -1,6 +1,7 @@
-//! How far the writer route has come among the proxies of all servers, and when the wait for them is over.
+//! Tracks acknowledgements of the writer route across all servers' proxies, and decides when to stop waiting.
 //!
-//! Refuses to prove a fence: it counts connected proxies only, and Envoy acknowledges before it has closed anything.
+//! This is not proof of fencing: only connected proxies are counted, and Envoy acknowledges before it closes
+//! connections.
 
 use super::target::{Target, Turn};
 use std::collections::BTreeSet;
@@ -8,12 +9,12 @@ use tidegate_domain::{Millis, Mono};
 use tidegate_failover::core::Proxies;
 use tidegate_proto::v1::ToldRoute;
 
-/// Proxies are waited for so long. The gates keep a late one harmless, and it turns as soon as it listens again.
+/// Maximum wait for proxies. The gates make a late proxy harmless, and it switches as soon as it reconnects.
 pub(crate) const PATIENCE: Millis = Millis(5_000);
-/// So many late proxies are named.
+/// Maximum number of late proxies listed by name.
 pub(crate) const NAMED: usize = 8;
 
-/// The wait for one turn of the writer route.
+/// The wait for one change of the writer route.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Acks {
     pub(crate) turn: Turn,
@@ -29,7 +30,7 @@ impl Acks {
         Self { turn, since: now, ..Self::default() }
     }
 
-    /// Takes what each server says of its own proxies. True once: when the wait ends.
+    /// Sums each server's report on its proxies. Returns true exactly once, when the wait ends.
     pub(crate) fn count<'a>(&mut self, servers: impl Iterator<Item = (&'a str, &'a ToldRoute)>, now: Mono) -> bool {
         (self.all, self.acked, self.late) = (0, 0, BTreeSet::new());
         for (server, told) in servers.filter(|(_, told)| told.proxies > 0) {
@@ -46,14 +47,15 @@ impl Acks {
         ends
     }
 
-    /// For the kernel. Never "none at all": that would count for any epoch, also one that is not published yet.
+    /// Proxy counts for the planner. The total is never zero, which would satisfy any epoch, including an unpublished
+    /// one.
     pub(crate) fn proxies(&self) -> Proxies {
         let all = self.all.max(1);
         let led = if self.over && self.turn.primary.is_some() { all } else { 0 };
         Proxies { all, led, stamp: self.turn.stamp, ..Proxies::default() }
     }
 
-    /// `acknowledged by 1 of 2 proxies, not by edge-2`.
+    /// A summary such as `acknowledged by 1 of 2 proxies, not by edge-2`.
     pub(crate) fn sentence(&self) -> String {
         let late: Vec<&str> = self.late.iter().take(NAMED).map(String::as_str).collect();
         let but = if late.is_empty() { String::new() } else { format!(", not by {}", late.join(", ")) };

@@ -1,6 +1,6 @@
-//! The TCP routes of databases, at every server: follows their records, says what to publish, and counts acknowledgements.
+//! Database TCP routes. Every server follows the records, publishes the routes and counts acknowledgements.
 //!
-//! Refuses to act on silence: while the store is away the last routes stand, unless another server knows newer ones.
+//! While the store is unavailable the last routes stay active, unless another server has newer ones.
 
 mod acks;
 mod target;
@@ -26,25 +26,25 @@ use tidegate_xds::TypeUrl;
 use tidegate_xds::server::Engine;
 use tokio::time::sleep;
 
-/// Between two reads of a record, and two counts of the proxies.
+/// Interval between record reads and between proxy counts.
 const CALM: Duration = Duration::from_millis(200);
-/// The same during a failover, when writers wait.
+/// The same interval during a failover, while writers are waiting.
 const SOON: Duration = Duration::from_millis(25);
-/// A server that has not read a record for so long believes the other servers.
+/// After this long without reading the record, a server adopts routes from other servers.
 const STALE: Millis = Millis(1_000);
 
 /// The routes of one database at this server.
 #[derive(Debug)]
 struct Routed {
     database: Arc<Database>,
-    /// The newest that is known, and when the store was last asked with success.
+    /// The latest known target. `read` is the time of the last successful store read.
     target: Target,
     read: Mono,
     /// A failover is under way.
     moving: bool,
-    /// What was handed to the publisher last.
+    /// The target last passed to the publisher.
     offered: Target,
-    /// What is published, and the first publication that had its writer route.
+    /// The published target, and the first publication that contained its writer route.
     published: Option<(Target, u64)>,
     acks: Acks,
 }
@@ -58,7 +58,7 @@ impl Routes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What proxies are to be told now. Call [`Self::published`] once they are.
+    /// Returns the routes to publish. Call [`Self::published`] after publishing them.
     #[must_use]
     pub(crate) fn offer(&self, model: &Model) -> Vec<DatabaseRoute> {
         let offer = |routed: &mut Routed| {
@@ -68,7 +68,7 @@ impl Routes {
         self.all().iter_mut().flat_map(offer).collect()
     }
 
-    /// What `engine` serves now holds the last offer.
+    /// Records that `engine` now serves the last offered routes.
     pub(crate) fn published(&self, engine: &Engine) {
         let Some(newest) = engine.published() else { return };
         for routed in self.all().iter_mut() {
@@ -77,7 +77,8 @@ impl Routes {
         }
     }
 
-    /// Whether no proxy can hold a newer writer route than is published here. Blocks for the store; no where that is away.
+    /// Whether no proxy can have a newer writer route than the one published here. Blocks on the store, and returns
+    /// false if it is unavailable.
     #[must_use]
     pub(crate) fn are_current(&self, store: &Arc<dyn Store>) -> bool {
         let all: Vec<_> = self.all().iter().map(|routed| (routed.database.name.clone(), routed.published)).collect();
@@ -87,7 +88,7 @@ impl Routes {
         })
     }
 
-    /// Routes that are declared and cannot be served under `fleet`, a sentence for each.
+    /// One message per declared route that cannot be served under `fleet`.
     #[must_use]
     pub(crate) fn alarms(&self, fleet: &Fleet) -> Vec<String> {
         let alarm =
@@ -95,7 +96,7 @@ impl Routes {
         self.all().iter().flat_map(|r| r.target.routes(&r.database, Members::NONE)).filter_map(alarm).collect()
     }
 
-    /// Where the routes of `database` lead, a sentence for each.
+    /// One message per route of `database`, naming its targets.
     pub(crate) fn sentences(&self, database: &Database, model: &Model) -> Vec<String> {
         let all = self.all();
         let Some(routed) = all.iter().find(|routed| routed.database.name == database.name) else { return Vec::new() };
@@ -113,14 +114,14 @@ impl Routes {
         routed.routes(model).into_iter().map(sentence).collect()
     }
 
-    /// What the driver of `database` waits for in ROUTING: nobody, where it has no writer route.
+    /// The proxies that the coordinator waits for in ROUTING; none if `database` has no writer route.
     pub(crate) fn proxies(&self, database: &Database) -> Proxies {
         let is_it = |routed: &&Routed| routed.database.name == database.name && database.routes.writer.is_some();
         self.all().iter().find(is_it).map(|routed| routed.acks.proxies()).unwrap_or_default()
     }
 
-    /// Adds a database, and gives the task that follows its record. The first read is done here, and blocks: a server that
-    /// published without it would take their routes from proxies that come from another server.
+    /// Adds a database and returns the task that follows its record. The first read blocks here, because publishing
+    /// without it would remove the routes from proxies that reconnect from another server.
     pub(crate) fn follow(
         self: &Arc<Self>,
         database: &Arc<Database>,
@@ -140,7 +141,7 @@ impl Routes {
                     let routed = &mut routes.all()[at];
                     (routed.read, routed.moving) = (asked, moving);
                     if std::mem::replace(&mut routed.target, target) != target {
-                        // Wakes the server's loop; one whose queue is full is awake.
+                        // Wakes the main loop. If its queue is full, it is already awake.
                         let _ = inputs.try_send(Input::Tick);
                     }
                 }
@@ -149,7 +150,7 @@ impl Routes {
         })
     }
 
-    /// Counts proxies and exchanges the counts with the other servers. Whoever `drives` writes the outcome to the journal.
+    /// Counts proxies and exchanges the counts with other servers. The leader journals the outcome.
     pub(crate) async fn count(self: Arc<Self>, ground: Ground, drives: impl Fn() -> bool) {
         while !self.all().is_empty() {
             let (elsewhere, mut own, mut moving) = (ground.peers.routes_elsewhere(), Vec::new(), false);
@@ -158,7 +159,7 @@ impl Routes {
                 let others = elsewhere.iter().filter(|(_, told)| told.database == name.as_str());
                 let others = others.map(|(server, told)| (server.as_str(), told));
                 if routed.catch_up(others.clone().map(|(_, told)| Target::heard(told)), awake()) {
-                    tracing::warn!(database = %name, "the store does not answer: newer routes are taken from another server");
+                    tracing::warn!(database = %name, "store unavailable: using newer routes from another server");
                     let _ = ground.inputs.try_send(Input::Tick);
                 }
                 moving |= routed.moving;
@@ -170,9 +171,9 @@ impl Routes {
                 servers.push(("this server", &here));
                 let ended = routed.acks.count(servers.into_iter(), awake());
                 if ended && routed.moving && routed.database.routes.writer.is_some() && drives() {
-                    // Under the lock, so that it stands in the journal before the step that it allows.
+                    // Send under the lock, so that the entry precedes the failover step it enables.
                     if ground.inputs.try_send(routed.finding()).is_err() {
-                        tracing::warn!(database = %name, "not in the journal: {}", routed.acks.sentence());
+                        tracing::warn!(database = %name, "journal entry dropped: {}", routed.acks.sentence());
                     }
                 }
                 own.push(here);
@@ -183,11 +184,11 @@ impl Routes {
     }
 }
 
-/// Where the store says that routes lead. Blocks.
+/// Reads the route target from the store. Blocks.
 fn kept(ledger: &Ledger) -> Result<Target, KeptError> {
     match ledger.read() {
         Ok(kept) => Ok(Target::of(&kept.record, kept.store)),
-        // Not founded yet, or damaged: its driver says so.
+        // The record is missing or damaged, which the coordinator reports.
         Err(KeptError::Unknown(_) | KeptError::Record { .. }) => Ok(Target::default()),
         Err(error) => Err(error),
     }
@@ -205,7 +206,8 @@ impl Routed {
         self.target.routes(&self.database, permitted)
     }
 
-    /// Takes the newest of what other servers serve, if the store is silent here. True: that changed something.
+    /// Adopts the newest target among other servers if the store is unavailable here. Returns whether the target
+    /// changed.
     fn catch_up(&mut self, others: impl Iterator<Item = Target>, now: Mono) -> bool {
         let newer = others.max_by_key(|other| other.turn).filter(|other| other.turn > self.target.turn);
         let Some(newer) = newer.filter(|_| now.since(self.read) >= STALE) else { return false };
@@ -213,7 +215,7 @@ impl Routed {
         true
     }
 
-    /// What this server serves, and which of its own proxies hold that.
+    /// Reports this server's published route and which of its proxies have acknowledged it.
     fn here(&self, engine: &Engine) -> Option<ToldRoute> {
         let (target, seq) = self.published?;
         let progress = engine.holders(TypeUrl::Lds, &listener_name(&self.database.name, "writer"), seq);

@@ -1,6 +1,6 @@
-//! From a database's record to its routes. Pure, so that all servers that know the same record serve the same bytes.
+//! Derives routes from a database's record. Pure, so that all servers with the same record serve identical bytes.
 //!
-//! INVARIANT (I5): writers are led only to a member that the store has granted a lease under the epoch in force.
+//! INVARIANT (I5): writers are routed only to a member that the store has granted a lease in the current epoch.
 
 use tidegate_config::{Database, DatabaseMember};
 use tidegate_domain::{Epoch, Incarnation, MemberId, Members, Record, Stamp};
@@ -8,18 +8,18 @@ use tidegate_failover::core::Standing;
 use tidegate_proto::v1::ToldRoute;
 use tidegate_translate::databases::{DatabaseRoute, Role, Upstream};
 
-/// Where writers go. Ordered by age: an epoch begins without a primary, and has at most one.
+/// The writer route's target. Ordered by age: an epoch starts without a primary and has at most one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Turn {
     pub(crate) stamp: Stamp,
     pub(crate) primary: Option<MemberId>,
 }
 
-/// All that routes need of a record.
+/// The parts of a record that routes depend on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Target {
     pub(crate) turn: Turn,
-    /// The standbys that the primary counts, or counted last.
+    /// The standbys that the current or last primary counts.
     pub(crate) standbys: Members,
 }
 
@@ -30,14 +30,14 @@ impl Target {
         Self { turn: Turn { stamp: record.stamp, primary }, standbys }
     }
 
-    /// As another server tells it.
+    /// Converts from another server's report.
     pub(crate) fn heard(told: &ToldRoute) -> Self {
         let stamp = Stamp { incarnation: Incarnation(told.incarnation), epoch: Epoch(told.epoch) };
         let primary = told.primary.and_then(|number| u8::try_from(number).ok()).map(MemberId);
         Self { turn: Turn { stamp, primary }, standbys: Members::of_bits(told.standbys) }
     }
 
-    /// As other servers are told it, without any proxy yet.
+    /// Converts to a report for other servers, without proxy counts.
     pub(crate) fn told(self, database: &Database) -> ToldRoute {
         ToldRoute {
             database: database.name.to_string(),
@@ -49,7 +49,7 @@ impl Target {
         }
     }
 
-    /// The routes that the file declares. Readers go to `permitted` standbys, and to the primary only where there is none.
+    /// Builds the declared routes. Readers go to `permitted` standbys, or to the primary if there are none.
     pub(crate) fn routes(self, database: &Database, permitted: Members) -> Vec<DatabaseRoute> {
         let primary: Members = self.turn.primary.into_iter().collect();
         let among = |set: Members| database.members.iter().filter(move |member| set.has(member.id));

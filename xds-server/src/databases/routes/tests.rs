@@ -1,4 +1,4 @@
-//! Where routes lead in each phase, and what ends the wait for proxies.
+//! Tests of route targets in each phase and of the wait for proxies.
 
 use super::acks::{Acks, PATIENCE};
 use super::target::Target;
@@ -13,7 +13,7 @@ pub(crate) const B: MemberId = MemberId(1);
 pub(crate) const C: MemberId = MemberId(2);
 const STORE: Incarnation = Incarnation(1);
 
-/// A member in each of three clouds, with both routes.
+/// A database with a member in each of three clouds, and both routes.
 pub(crate) fn database() -> Database {
     let mut text = "apiVersion: tidegate/v1\nkind: Database\nname: payroll\nspec:\n  writesWaitFor: 1\n  \
         routes: { writer: \"127.0.0.1:6432\", reader: \"127.0.0.1:6433\" }\n  members:\n"
@@ -29,7 +29,7 @@ pub(crate) fn database() -> Database {
     load_database(file.path()).unwrap()
 }
 
-/// Its record, in which the first member held the lease last.
+/// A record in which the first member last held the lease.
 pub(crate) fn record(phase: Phase) -> Record {
     let members: Members = [A, B, C].into_iter().collect();
     Record {
@@ -85,14 +85,14 @@ fn routing_ends_when_the_proxies_of_all_servers_have_turned_or_are_given_up() {
     let routed = |acks: &Acks| acks.proxies().led >= acks.proxies().all;
     let mut acks = Acks::new(closed.turn, Mono(0));
     assert!(acks.count([("a", &behind)].into_iter(), Mono(0)));
-    assert!(!routed(&acks) && acks.proxies().cut == 0, "a closed route leads nobody, and proves no fence");
+    assert!(!routed(&acks) && acks.proxies().cut == 0, "a closed route has no target and does not prove fencing");
     for (then, at) in [(&turned, Mono(0)), (&behind, Mono(0) + PATIENCE)] {
         let mut acks = Acks::new(open.turn, Mono(0));
-        assert!(!routed(&acks), "nobody was counted yet");
+        assert!(!routed(&acks), "no proxy was counted yet");
         assert!(!acks.count([("a", &turned), ("b", &behind)].into_iter(), Mono(0)) && !routed(&acks));
         assert_eq!(acks.sentence(), "acknowledged by 1 of 2 proxies, not by those of b");
         assert!(acks.count([("a", &turned), ("b", then)].into_iter(), at) && routed(&acks));
-        assert!(!acks.count([("b", then)].into_iter(), at), "it ends once");
+        assert!(!acks.count([("b", then)].into_iter(), at), "the wait ends only once");
     }
 }
 

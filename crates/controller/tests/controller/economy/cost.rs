@@ -1,4 +1,4 @@
-//! Every term against a bill that was worked out by hand.
+//! Checks every cost term against a bill worked out by hand.
 
 use crate::economy::desk::*;
 use crate::economy::support::rps;
@@ -49,14 +49,14 @@ fn printed(terms: &Terms) -> String {
 fn a_sheet_has_every_term_and_says_what_is_barred_and_what_decides() {
     let desk = crate::economy::after(with_state(), [100, 100, 0, 10], 3);
     let lines = desk.model().sheets(Some(ServiceIx(0)), desk.now()).remove(0).lines;
-    // Four machines at 1.50 + 0.60; 32,080 GB a month, 10,240 of them at 9 cents and the rest at 5.
+    // Four instances at 1.50 + 0.60; 32,080 GB a month, 10,240 of them at 9 cents and the rest at 5.
     let hour = "compute $8.40, egress $2.76, nat $0.1450, dns $0.0144, replication $0.60, snapshots $0.2048, carbon $0.16, \
                 latency $0.0432";
     assert_eq!((printed(&lines[0].hourly).as_str(), lines[0].carbon), (hour, 1_600_000));
     let moving =
         "egress $184.32, nat $92.16, replication $0.30, snapshots $4.92, double-running $6.00, migration $2.00";
     assert_eq!((printed(&lines[1].moving).as_str(), lines[1].decides), (moving, Some(Term::Compute)));
-    assert_eq!(lines[2].barred.as_deref(), Some("no feed has told its spot price or its carbon"));
+    assert_eq!(lines[2].barred.as_deref(), Some("no feed has reported its spot price or carbon intensity"));
     assert_eq!(lines[3].barred.as_deref(), Some("BE is outside the class's permitted set"));
 }
 

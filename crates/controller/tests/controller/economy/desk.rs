@@ -1,4 +1,5 @@
-//! A controller, a market and a clock that leaps a minute at a time. Every decision is replayed from its own record.
+//! Test fixture with a controller, a market and a clock that advances a minute at a time. Every decision is replayed
+//! from its record.
 
 use crate::economy::support::*;
 use std::collections::BTreeMap;
@@ -19,7 +20,8 @@ pub(crate) fn cents(cents: u64) -> PicoDollars {
     PicoDollars::DOLLAR.part(cents, 100)
 }
 
-/// Services of one machine each that begin at AWS and may not be in Belgium. A region holds eight; a move costs $2.
+/// Services of one instance each that start in AWS and are forbidden in Belgium. A region fits eight, and a move costs
+/// $2.
 pub(crate) fn fleet(services: usize) -> Fleet {
     let mut b = three_areas()
         .region("aws/eu-central-1", "DE", "europe", 1_000, 100)
@@ -64,7 +66,7 @@ pub(crate) fn money(fleet: &mut Fleet) -> &mut Economics {
 pub(crate) struct Step {
     pub(crate) second: u64,
     pub(crate) made: Move,
-    /// It is the first of its ramp.
+    /// Whether it is the first step of its ramp.
     pub(crate) begins: bool,
 }
 
@@ -73,18 +75,18 @@ pub(crate) struct Desk {
     pub(crate) controller: Controller,
     pub(crate) start: Wall,
     pub(crate) second: u64,
-    /// By region, in cents; 0: its feed is silent.
+    /// Spot price in cents by region. 0 means that its feed is silent.
     pub(crate) spot: [u64; 4],
     pub(crate) available: [bool; 4],
     pub(crate) rtt: [u8; 4],
     pub(crate) dead: Vec<RegionIx>,
-    /// So many endpoints, from the first on, are dead.
+    /// The first `gone` endpoints are dead.
     pub(crate) gone: usize,
     pub(crate) unseen: Vec<RegionIx>,
     candidate: Candidate,
     pub(crate) steps: Vec<Step>,
     pub(crate) plans: Vec<Arc<Plan>>,
-    /// Of the last decision.
+    /// The last decision's input.
     pub(crate) input: Option<CycleInput>,
     blobs: BTreeMap<BlobHash, Vec<u8>>,
 }
@@ -126,7 +128,7 @@ impl Desk {
         let effects = self.controller.handle(input, self.now());
         self.act(effects);
     }
-    /// Fresh for five minutes.
+    /// Feeds a reading that is fresh for five minutes.
     pub(crate) fn read(&mut self, fact: Fact) {
         let at = self.now().wall;
         let reading = Reading { fact, at, available_at: at, fresh_until: at + Millis(300_000) };
@@ -143,7 +145,7 @@ impl Desk {
     pub(crate) fn ask(&mut self, ask: Ask) {
         self.tell(Input::Ask { ticket: Ticket(self.second), by: "ada".to_owned(), reason: "test".to_owned(), ask });
     }
-    /// The same fleet under another revision.
+    /// Reloads the same fleet under another revision.
     pub(crate) fn reload(&mut self) {
         let (from, fleet) =
             (self.fleet.revision, Arc::new(Fleet { revision: Revision([2; 32]), ..(*self.fleet).clone() }));
@@ -232,7 +234,7 @@ impl Desk {
     pub(crate) fn model(&self) -> Model {
         self.controller.model().unwrap()
     }
-    /// Of a split, by region, in per cent.
+    /// A split's shares by region, in per cent.
     pub(crate) fn shares(&self, split: usize) -> [u16; 4] {
         [AWS, AZURE, GCP, BELGIUM].map(|r| (self.plans.last().unwrap().splits[split].share(r).get() + 50) / 100)
     }

@@ -1,4 +1,5 @@
-//! Money moves traffic when it pays, and says why not when it does not: from a reading to a published plan.
+//! Tests economic moves from feed reading to published plan: traffic moves when that pays, and otherwise the reason is
+//! reported.
 
 mod cost;
 mod desk;
@@ -53,7 +54,7 @@ fn residency_and_the_return_budget_refuse_with_their_numbers() {
     assert_eq!(desk.shares(0), [0, 0, 100, 0]);
     assert!(desk.totals().forgone > cents(60), "{:?}", desk.totals());
 
-    // The best in hindsight left AWS four hours ago and may return without a flap; we were held, and may not.
+    // The hindsight optimum left AWS four hours ago and may return without flapping. We were frozen, so we may not.
     cheap.rules.freeze.push(FreezeWindow {
         from: START,
         until: START + Millis(14_400_000),
@@ -74,7 +75,7 @@ fn i13_what_is_stale_or_absurd_moves_nothing() {
     let mut desk = after(fleet(1), SPIKE, 30);
     desk.spot[0] = 0;
     desk.minutes(180);
-    desk.waits_for("a figure of aws/eu-central-1 is stale");
+    desk.waits_for("feed data for aws/eu-central-1 is stale");
     desk.spot = [300, 0, 300, 10];
     for _ in 0..180 {
         desk.quote(AZURE, Signal::Spot(PicoDollars::ZERO));
@@ -262,7 +263,7 @@ fn a_storm_of_notices_is_left_at_once_and_in_every_direction() {
     let last = &desk.steps.last().unwrap().made;
     assert_eq!((last.kind, &last.cause), (MoveKind::Safety, &Reason::Evicted { endpoints: 3, of: 5 }));
     desk.minutes(6);
-    assert_eq!(desk.plans.last().unwrap().endpoints_out, [], "they were not taken after all");
+    assert_eq!(desk.plans.last().unwrap().endpoints_out, [], "the instances were not evicted after all");
 }
 
 #[test]

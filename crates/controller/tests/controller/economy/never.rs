@@ -1,4 +1,5 @@
-//! What may never happen, in markets and outages drawn at random; and that the linter would catch it.
+//! Property tests of the cost invariants under random markets and outages, and a check that the linter catches
+//! violations.
 
 use crate::economy::desk::*;
 use crate::economy::support::*;
@@ -9,13 +10,13 @@ use tidegate_planner::{cycle, lint};
 
 const FREEZE: std::ops::Range<u64> = 7_200..10_800;
 
-/// How the world is for so many ticks.
+/// Market conditions for a number of ticks.
 #[derive(Debug, Clone)]
 struct Spell {
     ticks: u64,
     spot: [u64; 4],
     available: [bool; 4],
-    /// 0 to 2: that region is dead; 3 to 5: notices there; 6 to 8: its feed is silent; 9: a surge.
+    /// 0 to 2: that region is dead; 3 to 5: eviction notices there; 6 to 8: its feed is silent; 9: a surge.
     trouble: usize,
 }
 
@@ -149,6 +150,6 @@ fn the_linter_refuses_a_move_whose_ruling_does_not_bear_it() {
     assert!(found(|r| r.evidence.as_mut().unwrap().has = cents(199)).ends_with("does not cover its cost"));
     assert!(found(|r| r.evidence.as_mut().unwrap().regret = cents(89)).ends_with("without past regret"));
     assert!(found(|r| r.until = START).ends_with("on stale figures"));
-    assert!(found(|r| r.stay = Some(Stay::Evidence)).ends_with("was not ruled"));
-    assert!(found(|r| r.goal[0].region = GCP).ends_with("beyond what was ruled"));
+    assert!(found(|r| r.stay = Some(Stay::Evidence)).ends_with("without a cost decision"));
+    assert!(found(|r| r.goal[0].region = GCP).ends_with("beyond the goal of its cost decision"));
 }

@@ -1,11 +1,11 @@
-//! What may never be, as plain functions: each returns the fault in words.
+//! Invariant checks. Each returns a description of the violation.
 
 use super::World;
 use super::shell::Shelf;
 use tidegate_domain::*;
 use tidegate_store::record::*;
 
-/// What is published is what the store has committed.
+/// Checks that the published plan is the committed one.
 pub fn publish(shelf: &Shelf, generation: u64, plan: &Plan) -> Result<(), String> {
     let committed = shelf.committed().ok_or("published, and nothing is committed")?;
     if committed.generation != generation {
@@ -14,7 +14,7 @@ pub fn publish(shelf: &Shelf, generation: u64, plan: &Plan) -> Result<(), String
     if committed.plan != *plan { Err("published another plan than the committed one".to_owned()) } else { Ok(()) }
 }
 
-/// A generation only rises; the same may be published again by a restarted server.
+/// Checks that generations never decrease. A restarted server may republish the same one.
 pub fn rises(last: Option<u64>, next: u64) -> Result<(), String> {
     match last {
         Some(last) if next < last => Err(format!("generation {next} after {last}")),
@@ -22,7 +22,7 @@ pub fn rises(last: Option<u64>, next: u64) -> Result<(), String> {
     }
 }
 
-/// I6: no weight and no spill outside the permitted set, nothing for a group under the wrong law.
+/// I6: no weight or spill outside the permitted set, and nothing for a group in a forbidden jurisdiction.
 pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
     for split in &plan.splits {
         let places = split.weights.iter().map(|w| w.region).chain(split.spill.iter().flatten().copied());
@@ -36,7 +36,7 @@ pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-/// The journal is one chain up to the end that stands, and every event of it was told under its number.
+/// Checks that the journal is one chain up to the stored end, and returns its entries.
 pub fn journal(shelf: &Shelf) -> Result<Vec<Entry>, String> {
     let entries = shelf.entries();
     let end = verify_chain_from(Link::default(), &entries).map_err(|e| e.to_string())?;
@@ -47,7 +47,7 @@ pub fn journal(shelf: &Shelf) -> Result<Vec<Entry>, String> {
     }
 }
 
-/// I12: every decision replays to the same bytes, decisions follow one another, and each names the events since.
+/// I12: every decision replays to the same bytes, decisions are consecutive, and each names the events since the last.
 pub fn replays(shelf: &Shelf, run: impl Fn(&CycleInput) -> CycleOutput) -> Result<usize, String> {
     let (mut count, mut last) = (0, (0, 0));
     for entry in journal(shelf)? {
@@ -68,7 +68,7 @@ pub fn replays(shelf: &Shelf, run: impl Fn(&CycleInput) -> CycleOutput) -> Resul
     Ok(count)
 }
 
-/// All of it, on a world whose writes have been answered.
+/// Runs all checks. All writes must have been answered.
 pub fn whole(world: &World) -> Result<usize, String> {
     let count = replays(&world.shelf, tidegate_planner::cycle)?;
     if let (Some(last), Some(committed)) = (world.published.last(), world.shelf.committed())

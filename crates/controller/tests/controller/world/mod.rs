@@ -1,5 +1,5 @@
-//! A whole cell in virtual time: eight probers that see what is alive, the controller, a store that may fail, and what
-//! was published. Owns the world; refuses to decide anything. Checks stand in `checks`.
+//! Simulates a deployment in virtual time: eight probers, the controller, a store that may fail, and a log of published
+//! plans. The invariants are in `checks`.
 #![allow(dead_code, unreachable_pub)] // shared with other crates, each of which uses a part of it
 
 pub mod checks;
@@ -12,13 +12,13 @@ use tidegate_controller::policy::Bundle;
 use tidegate_controller::*;
 use tidegate_domain::*;
 
-/// Virtual time moves by so much.
+/// Virtual time step.
 pub const STEP_MS: u64 = 20;
-/// A report is under way for so long.
+/// Delivery time of a report.
 const GOSSIP_MS: u64 = 40;
 const PROBE_MS: u64 = 500;
 
-/// The example's documents with texts exchanged.
+/// Loads the example configuration with these text replacements.
 pub fn payroll(changes: &[(&str, &str)]) -> Candidate {
     let mut documents = tidegate_config::example_payroll();
     for (from, to) in changes {
@@ -39,7 +39,7 @@ pub fn payroll(changes: &[(&str, &str)]) -> Candidate {
 struct Prober {
     fails: Vec<u8>,
     goods: Vec<u8>,
-    /// A probe that will fail is under way.
+    /// Whether a probe that will fail is in flight.
     missed: Vec<bool>,
     seen: Vec<TargetState>,
     sequence: u64,
@@ -55,7 +55,7 @@ pub struct Published {
     pub plan: Arc<Plan>,
 }
 
-/// Everything.
+/// The simulated deployment.
 #[derive(Debug)]
 pub struct World {
     pub candidate: Candidate,
@@ -63,7 +63,7 @@ pub struct World {
     pub controller: Controller,
     /// Milliseconds since the start.
     pub clock: u64,
-    /// Added to the monotonic clock of this process: another after each restart.
+    /// Offset of the process's monotonic clock. Changes at each restart.
     base: u64,
     /// Regions whose endpoints fail.
     pub dead: BTreeSet<RegionIx>,
@@ -73,22 +73,22 @@ pub struct World {
     pub fail_ms: u64,
     /// A wrong health check: every endpoint fails for everyone, all probers live.
     pub wrong_path: bool,
-    /// Probers that say nothing.
+    /// Probers that send no reports.
     pub silent: BTreeSet<usize>,
-    /// Probers that see these regions as failing, whatever is true: a path failure, or a lie.
+    /// Regions that each prober wrongly sees as failing, because of a path failure or a faulty prober.
     pub blind: BTreeMap<usize, BTreeSet<RegionIx>>,
     /// Two edges of each group send what the plan says and report every second.
     pub edges: bool,
-    /// So many per mille of their requests fail in these regions, whatever the probers see.
+    /// Request error rate per mille by region, whatever the probers see.
     pub erring: BTreeMap<RegionIx, u64>,
-    /// What a good answer takes there, in milliseconds, where it is not 20.
+    /// Response latency in milliseconds by region. The default is 20.
     pub answers_in: BTreeMap<RegionIx, u64>,
-    /// A restarted server does not read what people asked for. For tests of the checks.
+    /// Makes a restarted server ignore stored intents, to test the checks.
     pub forgetful: bool,
-    /// Nothing runs: probes, server, clock apart.
+    /// Stops the probers and the server while the clock keeps running.
     pub stalled: bool,
     probers: Vec<Prober>,
-    /// Inputs under way, by when they arrive.
+    /// Inputs in flight, by arrival time.
     mail: BTreeMap<(u64, u64), Input>,
     mails: u64,
     tickets: u64,
@@ -96,13 +96,13 @@ pub struct World {
     pub published: Vec<Published>,
     pub told: Vec<(u64, Told)>,
     pub targets: usize,
-    /// What one edge was to be served, and when; none: what all are.
+    /// Canary plans with their times. `None` ends a canary.
     pub trials: Vec<(u64, Option<Trial>)>,
     pub acked: Vec<(u64, Millis)>,
-    /// Verdicts of Down and how long they took.
+    /// Detection latencies.
     pub detected: Vec<Detected>,
     pub stopped: bool,
-    /// A write that the store has and does not answer.
+    /// A write that the store has not answered.
     hung: Option<Effect>,
 }
 
@@ -143,7 +143,7 @@ impl World {
         world
     }
 
-    /// Started and settled: verdicts stand, the first plan is published.
+    /// Starts a server and runs until verdicts are stable and the first plan is published.
     pub fn settled(candidate: Candidate) -> Self {
         let mut world = Self::new(candidate);
         world.start();
@@ -172,7 +172,7 @@ impl World {
         Now { mono: Mono(self.base) + Millis(self.clock), wall: Wall(1_700_000_000_000) + Millis(self.clock) }
     }
 
-    /// A server starts on what the store holds.
+    /// Starts a server from the stored state.
     pub fn start(&mut self) {
         self.controller = Controller::new();
         let mut loaded = self.shelf.load(self.candidate.clone());
@@ -182,17 +182,17 @@ impl World {
         self.feed(vec![Input::Loaded(Box::new(loaded))]);
     }
 
-    /// The server dies with all that it knew and all that was on its way to it; another starts.
+    /// Kills the server, losing its memory and pending inputs, and starts another.
     pub fn restart(&mut self) {
         self.mail.retain(|_, input| matches!(input, Input::Report(_)));
         self.base = self.base / 2 + 77_000_000_000;
         self.stopped = false;
-        // A new process serves nobody a trial.
+        // A new process serves no canary.
         self.trials.clear();
         self.start();
     }
 
-    /// Hands inputs over, steps once, runs the effects.
+    /// Applies the inputs, steps once, and runs the effects.
     pub fn feed(&mut self, inputs: Vec<Input>) {
         let now = self.now();
         let mut effects = Vec::new();
@@ -231,12 +231,12 @@ impl World {
             Effect::Targets(_) => self.targets += 1,
             Effect::Tell(told) => self.told.push((self.clock, told)),
             Effect::Answer { ticket, answer } => {
-                assert!(self.answers.insert(ticket.0, answer).is_none(), "one question, one answer");
+                assert!(self.answers.insert(ticket.0, answer).is_none(), "each command gets one reply");
             }
             Effect::Detected(detected) => self.detected.push(detected),
             Effect::Acked { decision, after } => self.acked.push((decision, after)),
             Effect::Stop { .. } => self.stopped = true,
-            Effect::Lead { .. } | Effect::Beat { .. } | Effect::Follow => panic!("this server has its store alone"),
+            Effect::Lead { .. } | Effect::Beat { .. } | Effect::Follow => panic!("this server is standalone"),
         }
     }
 
@@ -278,11 +278,11 @@ impl World {
         !(self.wrong_path || blind || self.dead.contains(&region) || self.gone.contains(&EndpointIx::from(e)))
     }
 
-    /// Every prober starts a round each half second, at a phase of its own, and reports what it then knows.
+    /// Every prober starts a round each half second at its own phase, and reports its results.
     fn probe(&mut self) {
         for v in 0..self.probers.len() {
             let phase = v as u64 * 60;
-            // What fails by time-out is known later than what answers.
+            // A timeout is known later than a response.
             let good_round = self.clock >= phase && (self.clock - phase).is_multiple_of(PROBE_MS);
             let late = phase + self.fail_ms;
             let bad_round = self.clock >= late && (self.clock - late).is_multiple_of(PROBE_MS);
@@ -295,7 +295,7 @@ impl World {
                 if good_round && good {
                     (p.fails[e], p.goods[e], p.missed[e]) = (0, p.goods[e].saturating_add(1), false);
                 } else if good_round {
-                    // It fails if it was dead when the probe began, and is known to when the probe ends.
+                    // A probe fails if the target was dead when it began, and the result is known when it ends.
                     p.missed[e] = true;
                 }
                 if bad_round && std::mem::take(&mut p.missed[e]) {
@@ -346,7 +346,7 @@ impl World {
         PlaceLoad { region, issued, errors, open: 0, timed, took }
     }
 
-    /// What prober `v` says now.
+    /// Returns the current report of prober `v`.
     pub fn report(&self, v: usize) -> ReportIn {
         let p = &self.probers[v];
         ReportIn {
@@ -383,21 +383,21 @@ impl World {
         self.dead.extend((0..fleet.regions.len()).map(RegionIx::from).filter(|r| fleet.provider_of(*r) == cloud));
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a command and waits for the reply.
     #[track_caller]
     pub fn ask(&mut self, ask: Ask) -> Result<Answer, Denial> {
         let ticket = self.ask_only(ask);
         self.until(2_000, "answered", |w| w.answers.contains_key(&ticket));
         self.answers[&ticket].clone()
     }
-    /// Asks; the answer comes when it comes.
+    /// Sends a command without waiting, and returns its ticket.
     pub fn ask_only(&mut self, ask: Ask) -> u64 {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.feed(vec![Input::Ask { ticket, by: "ann".to_owned(), reason: "test".to_owned(), ask }]);
         self.tickets
     }
-    /// New documents, as `config reload` hands them over.
+    /// Submits a configuration as `config reload` does.
     pub fn reload(&mut self, candidate: &Candidate) -> Result<Answer, Denial> {
         let answer = self.ask(reload(candidate, self.model().fleet.revision));
         if answer.is_ok() {
@@ -444,7 +444,7 @@ impl World {
     pub fn told_of(&self, kind: &str) -> Vec<&Told> {
         self.told.iter().map(|t| &t.1).filter(|t| t.kind == kind).collect()
     }
-    /// The disk goes on: what hung is kept and answered.
+    /// Unblocks the disk, completing the hung write.
     pub fn unhang(&mut self) {
         self.shelf.fault = Fault::None;
         if let Some(effect) = self.hung.take() {
@@ -456,24 +456,24 @@ impl World {
     }
 }
 
-/// A drain of a place.
+/// Builds a drain command.
 pub fn drain(place: &str) -> Ask {
     drain_for(place, None)
 }
-/// A drain that ends by itself.
+/// Builds a drain command with an optional expiry.
 pub fn drain_for(place: &str, lasting: Option<Millis>) -> Ask {
     Ask::Drain { place: place.to_owned(), service: None, lasting, grace: Millis(0), dry_run: false }
 }
-/// A reload of what was compared with revision `from` and removes nothing.
+/// Builds a reload that was compared with revision `from` and removes nothing.
 pub fn reload(candidate: &Candidate, from: Revision) -> Ask {
     reload_first(candidate, from, First::All)
 }
-/// The same, which these have first.
+/// Like `reload`, with a rollout mode.
 pub fn reload_first(candidate: &Candidate, from: Revision, first: First) -> Ask {
     let (candidate, removals, changes) = (Box::new(candidate.clone()), Vec::new(), vec!["it is new".to_owned()]);
     Ask::Reload { candidate, from, removals, yes_remove: false, accept_gap: false, changes, first, dry_run: false }
 }
-/// A restore of a place.
+/// Builds a restore command.
 pub fn restore(place: &str) -> Ask {
     Ask::Restore { place: place.to_owned(), service: None, dry_run: false }
 }

@@ -1,4 +1,4 @@
-//! The store's shell, as the server has it, on a store in memory that fails when told to.
+//! Simulates the server's store I/O over an in-memory store, with fault injection.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,34 +7,34 @@ use tidegate_store::conformance::Hand;
 use tidegate_store::record::*;
 use tidegate_store::{Condition, Memory, Op, Store, Txn};
 
-/// What the store does with writes.
+/// An injected store fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// Keeps them.
+    /// Writes succeed.
     None,
     /// The disk is full; the reserve takes safety moves.
     Full,
     /// The reserve is used up too.
     FullForAll,
-    /// Gives no answer; the write was kept all the same, or not; and the head can be read, or not.
+    /// Writes time out. `kept` says whether they are persisted anyway, and `head` whether the head can be read.
     Away { kept: bool, head: bool },
     /// Hangs: there is no answer until [`super::World::unhang`].
     Hung,
-    /// A shell that lies: says Done and writes nothing. For tests of the checks.
+    /// Reports success but writes nothing, to test the checks.
     Liar,
-    /// Keeps the record of a decision without its plan: a write that was torn. For tests of the checks.
+    /// Persists a decision without its plan (a torn write), to test the checks.
     Torn,
 }
 
-/// The store.
+/// The simulated store.
 #[derive(Clone)]
 pub struct Shelf {
     pub store: Arc<dyn Store>,
     pub fault: Fault,
-    /// Writes that were asked for, and how many of them were kept.
+    /// Writes attempted, and writes persisted.
     pub writes: usize,
     pub kept: usize,
-    /// The server is killed at this write: it is kept, or not, and nothing is after it.
+    /// Kills the server at this write number. The flag says whether that write is persisted. No later one is.
     pub cut: Option<(usize, bool)>,
 }
 impl fmt::Debug for Shelf {
@@ -108,7 +108,7 @@ impl Shelf {
         let row = self.store.get(keys::END).unwrap();
         row.map_or((Link::default(), 0), |row| (keys::decode_end(&row.value).unwrap(), row.modified))
     }
-    /// Another server writes.
+    /// Simulates a write by another server.
     pub fn usurp(&self) {
         let other = Link { sequence: 1 << 40, hash: [9; 32] };
         self.store.txn(Txn::of(vec![Op::put(keys::END, keys::encode_end(&other))])).unwrap();
@@ -123,7 +123,7 @@ impl Shelf {
     pub fn committed(&self) -> Option<CommittedPlan> {
         self.root(keys::PLAN).map(|root| decode_committed_plan(&self.body(root)).unwrap())
     }
-    /// The configuration that was sent last.
+    /// Returns the most recent rollout.
     pub fn rollout(&self) -> Option<Rollout> {
         self.store.get(keys::ROLLOUT).unwrap().map(|row| decode_rollout(&row.value).unwrap())
     }

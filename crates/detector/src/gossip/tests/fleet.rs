@@ -1,10 +1,10 @@
-//! Membership: detection times, false alarms, return from nothing, partitions, stalls.
+//! Membership: detection times, false positives, recovery from zero members, partitions and stalls.
 
 use super::world::{START_MS, World, addr, name};
 use crate::gossip::Event;
 use tidegate_domain::Mono;
 
-/// Times of one kill -9 among 32 at 5 % loss: first and last of the others to see it, in ms.
+/// Kills one of 32 members at 5 % loss. Returns when the first and last peer noticed, in ms.
 fn kill_one(seed: u64) -> (u64, u64) {
     let mut world = World::new(32, 5, seed);
     world.run_until_whole(20_000);
@@ -18,7 +18,7 @@ fn kill_one(seed: u64) -> (u64, u64) {
         assert!(world.now.since(killed).0 < 12_000, "seed {seed}: seen by {} of 31", world.downs().len());
     }
     let downs = world.downs();
-    assert!(downs.iter().all(|(_, _, who)| *who == name(victim)), "seed {seed}: a live member was called down");
+    assert!(downs.iter().all(|(_, _, who)| *who == name(victim)), "seed {seed}: a live member was declared down");
     (downs[0].0.since(killed).0, downs[30].0.since(killed).0)
 }
 
@@ -50,14 +50,14 @@ fn a_quarter_of_the_fleet_that_dies_at_once_is_seen_by_all_others() {
         world.outputs.clear();
         (8..16).for_each(|i| world.nodes[i] = None);
         let killed = world.now;
-        // They doubt themselves for a while, since much goes unanswered; not for ever.
+        // Many probes go unanswered, so local health is poor for a while, but it must recover.
         while !world.whole() {
             world.run(20);
             assert!(world.now.since(killed).0 < 10_000, "seed {seed}");
         }
         slowest = slowest.max(world.now.since(killed).0);
         let dead: Vec<_> = (8..16).map(name).collect();
-        assert!(world.downs().iter().all(|(_, _, who)| dead.contains(who)), "a live member was called down");
+        assert!(world.downs().iter().all(|(_, _, who)| dead.contains(who)), "a live member was declared down");
     }
     eprintln!("8 of 32 dead at once: seen by all 24 within {slowest} ms");
 }
@@ -93,8 +93,8 @@ fn a_member_that_comes_back_or_loses_all_others_heals() {
     assert_eq!(world.nodes[4].as_ref().unwrap().members(), Vec::new());
     (0..4).for_each(|i| world.restart(i));
     let healed = world.run_until_whole(15_000);
-    eprintln!("from zero members to whole in {healed} ms");
-    // And one that restarts faster than it is missed.
+    eprintln!("from zero members to converged in {healed} ms");
+    // A member that restarts before its failure is detected.
     world.restart(2);
     world.run_until_whole(15_000);
     world.run(10_000);
@@ -133,7 +133,7 @@ fn who_starts_with_a_wrong_clock_is_met_as_soon_as_it_is_set() {
     let mut world = World::new(5, 0, 7);
     (world.nodes[1], world.nodes[4]) = (None, None);
     world.run_until_whole(10_000);
-    // One has no battery and believes in 1970, one was set to another century.
+    // One clock is reset to 1970, and one is decades ahead.
     for (i, wall_ms) in [(1, 1_000), (4, 2 * START_MS)] {
         world.restart(i);
         world.event(i, Event::Clock(wall_ms));
@@ -149,7 +149,7 @@ fn who_starts_with_a_wrong_clock_is_met_as_soon_as_it_is_set() {
 fn a_partition_heals_quickly() {
     let mut world = World::new(12, 1, 11);
     world.run_until_whole(10_000);
-    // Both seeds stand on one side.
+    // Both seeds are on the same side.
     world.cut = Box::new(|from, to| (from < 4) != (to < 4));
     world.run(20_000);
     assert!(!world.whole());
@@ -166,7 +166,7 @@ fn a_leaving_member_is_gone_at_once() {
     assert_eq!(world.nodes[3].as_ref().unwrap().next_deadline(), None);
     world.nodes[3] = None;
     world.run(1_500);
-    assert!(world.whole(), "a polite leave takes gossip's time, not detection's");
+    assert!(world.whole(), "a graceful leave must not wait for failure detection");
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn a_stalled_member_accuses_nobody() {
     let mut world = World::new(8, 0, 9);
     world.run_until_whole(10_000);
     world.outputs.clear();
-    // Node 5 stands still for 1.5 s: its timers come due while its datagrams wait, then all at once.
+    // Node 5 stalls for 1.5 s, then gets its overdue timers and queued datagrams at once.
     world.pause(5, 1_500);
     world.run(6_000);
     assert_eq!(world.nodes[5].as_ref().unwrap().counters().stalls, 1);
@@ -189,13 +189,13 @@ fn a_member_with_nothing_to_say_wakes_seldom_and_says_news_at_its_pace() {
     world.run(20_000);
     world.ticks = 0;
     world.run(100_000);
-    // Two probes; seeds and announcements now and then. Nobody looks back at a probe that was answered.
+    // Two probes a second, plus occasional announcements. An answered probe causes no further wakeup.
     let each = world.ticks as f64 / 800.0;
     assert!((1.9..2.6).contains(&each), "{each} a second");
     world.event(3, Event::Leave);
     world.nodes[3] = None;
     world.run(400);
-    assert!(world.whole(), "a word of it goes round in four turns");
+    assert!(world.whole(), "the update must spread within four gossip rounds");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! The bytes of every format, kept. After a change that is meant: `UPDATE_GOLDEN=1 cargo test -p tidegate-gossip golden`,
-//! and a new version where an older member could not read it.
+//! Golden bytes for every format. After an intended change, run `UPDATE_GOLDEN=1 cargo test -p tidegate-gossip golden`,
+//! and bump the format version if an older member could not read it.
 
 use super::world::{KEY, START_MS, name};
 use crate::gossip::identity::{BROADCAST, Id, Role, WireCodec, parts_of, tag_of};
@@ -28,7 +28,7 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len() / 2).map(|i| u8::from_str_radix(&text[2 * i..2 * i + 2], 16).unwrap()).collect()
 }
 
-/// The kept lines of `file`, after a look that what is made now is the same.
+/// Asserts that `made` matches the golden `file`, and returns its lines.
 fn golden(file: &str, made: &Lines) -> Lines {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file);
     let text: String = made.iter().map(|(name, bytes)| line(name, bytes)).collect();
@@ -84,7 +84,7 @@ fn members() -> Vec<(String, Member<Id>)> {
     ids().into_iter().zip(states).map(of).collect()
 }
 
-/// Every message as a datagram's content: by turns with names whole and by hash, with and without incarnation and rest.
+/// Every message as datagram content, alternating full identities and hashes, with and without incarnation and body.
 fn contents() -> Vec<(String, Content<'static>)> {
     let of = |(at, (name, header)): (usize, (String, Header<Id>))| {
         let named = |id: &Id| if at % 2 == 0 { Named::Whole(id.clone()) } else { Named::Hash(id.hash()) };
@@ -138,7 +138,7 @@ fn contents_and_members_keep_their_bytes() {
             assert_eq!(content, contents.next().unwrap().1, "{name}");
             again = write(&content);
             rest = &[];
-            // Cut anywhere it is another content or none, and says that in its own bytes.
+            // Any prefix either fails to decode or round-trips.
             for length in 0..bytes.len() {
                 assert!(
                     read(&bytes[..length]).is_ok_and(|cut| write(&cut) == bytes[..length])
@@ -213,10 +213,10 @@ fn a_report_of_another_format_is_dropped_and_told_apart() {
         let mut spread = ReportSpread::new(name(0), Role::Prober, tell);
         assert!(matches!(spread.receive_item(&bytes, Some(&sender)), Ok(None)));
         assert!(matches!(heard.try_recv(), Ok(Heard::Unread(Unread::OtherFormat))));
-        assert!(heard.try_recv().is_err(), "it is not passed on");
+        assert!(heard.try_recv().is_err(), "it must not be relayed");
     }
     assert_eq!(decode(&full[..full.len() - 1]), Err(Unread::Malformed));
-    // What version 1 wrote.
+    // Reports written by format version 1.
     let kept = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/report-1.txt")).unwrap();
     let old: Vec<_> = kept.lines().map(|line| decode(&unhex(line.split_once(' ').unwrap().1))).collect();
     assert_eq!(old, vec![Err(Unread::OtherFormat); 4]);
@@ -245,7 +245,7 @@ fn sealed_datagrams_keep_their_bytes() {
     }
 }
 
-/// What version 1 wrote, by a key that is held.
+/// Datagrams written by format version 1 with a key we hold.
 #[test]
 fn datagrams_of_the_version_before_are_refused_as_such() {
     let kept = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/sealed-1.txt")).unwrap();
@@ -260,8 +260,8 @@ fn datagrams_of_the_version_before_are_refused_as_such() {
     assert_eq!((count, node.counters().received), (3, 0));
 }
 
-/// A keyring as a person keeps it: `golden/keyring` holds what may stand in one. Keys are called by the same ids as ever, or
-/// members of two versions would not open each other's datagrams.
+/// `golden/keyring` exercises the keyring syntax. Key IDs must stay stable, or members of different versions could not
+/// decrypt each other's datagrams.
 #[test]
 fn a_keyring_file_is_read_as_ever() {
     let keyring = Keyring::parse(include_str!("../../../golden/keyring")).unwrap();
@@ -270,7 +270,7 @@ fn a_keyring_file_is_read_as_ever() {
     assert_eq!(keyring.sealing().map(|(id, _)| id), ids.first().copied(), "the first seals");
 }
 
-/// A token given out, a request and an answer: each may be met by a part of another version.
+/// Tokens, requests and replies may each be read by another version.
 #[test]
 fn join_messages_keep_their_bytes() {
     const RING: &str = include_str!("../../../golden/keyring");

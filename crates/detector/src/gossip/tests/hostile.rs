@@ -1,4 +1,4 @@
-//! Datagrams of somebody who means harm: dropped, counted by reason, and nothing of them stays.
+//! Malicious datagrams are dropped, counted by reason, and leave no state behind.
 
 use super::seal::id;
 use super::world::{KEY, OTHER_KEY, START_MS, World, addr, node};
@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use tidegate_domain::{Millis, Mono};
 
-/// A small fleet at rest, and a stranger's own good announcement, not yet seen by anybody.
+/// A small converged fleet, and a valid announcement from a new node that nobody has seen.
 fn scene(seed: u64) -> (World, Vec<u8>) {
     let mut world = World::new(4, 0, seed);
     world.run_until_whole(10_000);
@@ -26,7 +26,7 @@ fn scene(seed: u64) -> (World, Vec<u8>) {
     (world, bytes.expect("a node announces itself"))
 }
 
-/// What a stranger says to node 0's address.
+/// An announcement from `src` to node 0's address.
 fn announcement(keys: &str, src: &Id, wall_ms: u64) -> Vec<u8> {
     let mut post = Post::new(Keyring::parse(keys).unwrap(), src.clone());
     let mut said = Vec::new();
@@ -45,13 +45,13 @@ impl<'a> Victim<'a> {
     fn of(world: &'a mut World) -> Self {
         let now = world.now;
         let node = world.nodes[0].as_mut().unwrap();
-        // What is due is done: from here on only the hostile datagrams act.
+        // Fire due timers first, so only the test datagrams have an effect.
         node.handle(Event::Tick, now);
         let members = node.members();
         Self { node, now, sent: 0, members }
     }
     fn take(&mut self, bytes: &[u8]) -> Option<DropReason> {
-        // Each from another address: here the reason is asked for, not the bound.
+        // Use a new source address each time, to avoid the rate limit.
         self.sent += 1;
         let from = SocketAddr::from((Ipv4Addr::from_bits(0x0a10_0000 + self.sent as u32), 7));
         self.take_from(from, bytes)
@@ -65,8 +65,8 @@ impl<'a> Victim<'a> {
         assert!(risen.len() <= 1 && risen.iter().all(|reason| of(reason) == 1));
         assert_eq!(after.received - before.received, u64::from(risen.is_empty()));
         if !risen.is_empty() {
-            assert_eq!(effects, Vec::new(), "nobody is answered");
-            assert_eq!(self.node.members(), self.members, "membership stands");
+            assert_eq!(effects, Vec::new(), "no reply is sent");
+            assert_eq!(self.node.members(), self.members, "membership is unchanged");
         }
         risen.first().copied()
     }
@@ -80,7 +80,7 @@ fn every_shortening_is_dropped() {
         let expected = if length < OVERHEAD { DropReason::Truncated } else { DropReason::Forged };
         assert_eq!(victim.take(&good[..length]), Some(expected), "{length} bytes");
     }
-    assert_eq!(victim.take(&good), None, "whole it is good");
+    assert_eq!(victim.take(&good), None, "the full datagram is accepted");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn every_flipped_bit_is_dropped() {
         seen.push(reason);
     }
     assert_eq!(seen.len(), good.len() * 8);
-    assert_eq!(victim.take(&good), None, "as it was it is good");
+    assert_eq!(victim.take(&good), None, "the unmodified datagram is accepted");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_source_that_fails_is_bounded_and_members_are_heard_meanwhile() {
     assert_eq!(world.downs(), Vec::new());
 }
 
-/// Forged addresses cost nothing, and a node that has just started has heard nobody yet.
+/// Spoofing addresses is free, and a node that has just started has not received anything valid yet.
 #[test]
 fn a_node_that_starts_under_a_flood_hears_those_that_it_calls() {
     let mut world = World::new(4, 0, 101);
@@ -186,7 +186,7 @@ fn a_member_that_others_name_is_heard_under_a_flood() {
     victim.members = victim.node.members();
     while victim.take(&[2; 200]) != Some(DropReason::Flood) {}
     assert_eq!(victim.take(&said), Some(DropReason::Flood), "from anywhere else");
-    assert_eq!(victim.take_from(at, &said), Some(DropReason::Replayed), "it was opened");
+    assert_eq!(victim.take_from(at, &said), Some(DropReason::Replayed), "it was decrypted");
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn the_memory_of_sources_is_bounded_and_quiet_ones_are_forgotten() {
     }
     assert!(flood.remembered().0 <= FAILING_MAX);
     assert!(tried <= FAILING_MAX + BURST as usize + PER_SECOND as usize + 1, "{tried} tried");
-    // An address of which something opened goes on, and for a minute only.
+    // An address that sent a valid datagram is exempt for one minute.
     flood.trust(ip(7), at(2_000));
     assert!((0..1_000).all(|_| {
         flood.failed(ip(7), at(2_000));
@@ -213,7 +213,7 @@ fn the_memory_of_sources_is_bounded_and_quiet_ones_are_forgotten() {
     }));
     (0..1_000).for_each(|_| flood.failed(ip(7), at(62_000)));
     assert!(!flood.may_try(ip(7), at(62_000)));
-    // Later the quiet ones have made room for a new one.
+    // Idle addresses are swept to make room.
     flood.failed(ip(200_000), at(120_000));
     assert!(flood.remembered().0 <= 2, "{:?}", flood.remembered());
     for n in 0..10_000 {
@@ -224,7 +224,7 @@ fn the_memory_of_sources_is_bounded_and_quiet_ones_are_forgotten() {
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
-    /// A holder of the key that has gone wrong: any part of a good message, and any change of it, sealed well.
+    /// A misbehaving key holder: a valid message, mutated and truncated, but correctly sealed.
     #[test]
     fn sealed_pieces_of_messages_never_break_a_node(
         at: prop::sample::Index, cut: prop::sample::Index, flip: u8, grow in prop::collection::vec(any::<u8>(), 0..40),
@@ -233,7 +233,7 @@ proptest! {
         let mut world = World::new(2, 0, 97);
         world.run(2_000);
         let own = world.nodes[0].as_ref().unwrap().foca().identity().hash();
-        // What node 1 says next, opened by one who holds the key.
+        // Capture and decrypt node 1's next messages.
         let mut contents = Vec::new();
         for effect in world.nodes[1].as_mut().unwrap().handle(Event::Leave, world.now) {
             if let Effect::Send { bytes, .. } = effect {
@@ -243,11 +243,11 @@ proptest! {
         }
         prop_assert!(!contents.is_empty());
         let content = read(&contents[0]).unwrap();
-        prop_assert!(matches!(&content.rest, Rest::Updates(updates) if !updates.is_empty()), "a leave is told as an update");
+        prop_assert!(matches!(&content.rest, Rest::Updates(updates) if !updates.is_empty()), "a leave is sent as an update");
         let mallory = id("mallory", START_MS + 9_000);
         let head_length = write(&Content { rest: Rest::Updates(Vec::new()), whole: Some((mallory.clone(), START_MS)), ..content.clone() }).len();
         let mut bytes = write(&Content { whole: Some((mallory.clone(), START_MS)), ..content });
-        // The whole of it, or the updates alone.
+        // Mutate anywhere, or only the updates.
         let begins = if head { 0 } else { head_length };
         let place = begins + at.index(bytes.len() - begins);
         bytes[place] ^= flip;

@@ -1,4 +1,4 @@
-//! Who is let in by a token, and who is not.
+//! Issuing and redeeming join tokens.
 
 use crate::gossip::join::{
     Invitations, InviteError, JoinError, JoinRefusal, Joining, LASTS_MAX, NONCE_BYTES, TOKEN_BYTES,
@@ -33,7 +33,7 @@ fn a_token_lets_one_prober_in_once() {
     assert_eq!((who.as_str(), new.open(&reply).unwrap().as_str()), ("aws-3", RING));
     let clear = |bytes: &[u8]| bytes.windows(16).any(|w| RING.as_bytes().windows(16).any(|r| r == w));
     assert!(!clear(&reply.sealed), "the keyring is not in the clear");
-    // The answer was lost: the same request is answered again; another one is not.
+    // A retry of the same request gets the same reply; a different request is rejected.
     assert_eq!(all.redeem(&new.request(), "another ring by now", NOW).unwrap().1, reply);
     let thief = joining(&token, "aws-3", 2);
     assert_eq!(all.redeem(&thief.request(), RING, NOW).unwrap_err(), JoinRefusal::Used);
@@ -45,7 +45,7 @@ fn a_token_is_for_one_vantage_and_for_a_time() {
     let other = joining(&token, "gcp-1", 1).request();
     assert_eq!(all.redeem(&other, RING, NOW).unwrap_err(), JoinRefusal::Proof { vantage: "gcp-1".to_owned() });
     let renamed = JoinRequest { vantage: "aws-3".to_owned(), ..other };
-    assert!(matches!(all.redeem(&renamed, RING, NOW), Err(JoinRefusal::Proof { .. })), "the proof holds the name");
+    assert!(matches!(all.redeem(&renamed, RING, NOW), Err(JoinRefusal::Proof { .. })), "the proof covers the name");
     let good = joining(&token, "aws-3", 1).request();
     assert_eq!(all.redeem(&good, RING, NOW + HOUR).unwrap_err(), JoinRefusal::Unknown);
     assert!(all.redeem(&good, RING, Mono(NOW.0 + HOUR.0 * 1_000_000 - 1)).is_ok());
@@ -69,7 +69,7 @@ fn whatever_is_changed_on_the_way_is_refused_and_uses_nothing_up() {
             assert!(all.redeem(&bad, RING, NOW).is_err(), "field {field}, byte {at}");
         }
     }
-    let (_, reply) = all.redeem(&good, RING, NOW).expect("nothing was used up");
+    let (_, reply) = all.redeem(&good, RING, NOW).expect("the token was not consumed");
     for at in 0..reply.sealed.len() {
         let mut bad = reply.clone();
         bad.sealed[at] ^= 1;
@@ -77,7 +77,7 @@ fn whatever_is_changed_on_the_way_is_refused_and_uses_nothing_up() {
     }
     assert!(matches!(new.open(&JoinReply::default()), Err(JoinError::Forged)));
     let (_, empty) = invited().0.redeem(&good, "", NOW).unwrap();
-    assert!(matches!(new.open(&empty), Err(JoinError::Keyring(_))), "what holds no key is no keyring");
+    assert!(matches!(new.open(&empty), Err(JoinError::Keyring(_))), "an empty keyring is rejected");
 }
 
 #[test]
@@ -100,5 +100,5 @@ fn what_is_no_token_and_what_is_too_much_is_said() {
         all.invite(name("a"), HOUR, random(n), NOW).unwrap();
     }
     assert_eq!(all.invite(name("a"), HOUR, random(256), NOW).unwrap_err(), InviteError::TooMany);
-    all.invite(name("a"), HOUR, random(256), NOW + HOUR).expect("those that ended make room");
+    all.invite(name("a"), HOUR, random(256), NOW + HOUR).expect("expired tokens free their slots");
 }

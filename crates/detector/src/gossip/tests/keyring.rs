@@ -1,4 +1,4 @@
-//! Keys: a rotation while traffic goes on, and a file that changes.
+//! Key rotation under traffic, and reloading the keyring file.
 
 use super::world::{KEY, OTHER_KEY, World};
 use crate::gossip::{DropReason, Event, KeyFile, Keyring, KeyringError};
@@ -26,7 +26,7 @@ fn a_rotation_loses_no_datagram() {
         world.outputs.clear();
         let steps: [&[&str]; 3] = [&[KEY, OTHER_KEY], &[OTHER_KEY, KEY], &[OTHER_KEY]];
         for keys in steps {
-            // One after the other: in between, some are one step ahead.
+            // Update one node at a time, so some are a step ahead.
             for i in 0..n {
                 take(&mut world, i, keys);
                 let before = received(&world);
@@ -49,7 +49,7 @@ fn a_step_that_is_left_out_breaks_the_path() {
     world.run(3_000);
     let unknown = |world: &World, i: usize| world.nodes[i].as_ref().unwrap().counters().dropped(DropReason::UnknownKey);
     assert!(unknown(&world, 0) > 0 && unknown(&world, 1) > 0);
-    // And is mended by a ring that holds both.
+    // A ring with both keys repairs it.
     (0..2).for_each(|i| take(&mut world, i, &[OTHER_KEY, KEY]));
     world.run_until_whole(15_000);
 }
@@ -82,5 +82,5 @@ fn every_state_of_the_file_is_told_once() {
     put(&path, KEY, 0o604);
     assert!(matches!(file.look(), Some(Err(KeyringError::Mode { .. }))));
     put(&path, KEY, 0o600);
-    assert!(matches!(file.look(), Some(Ok(_))), "a mended mode alone is a new state");
+    assert!(matches!(file.look(), Some(Ok(_))), "fixing only the mode counts as a change");
 }

@@ -1,4 +1,4 @@
-//! Doubt: of oneself, and of a suspicion before it becomes a Down.
+//! Local health, and direct checks before a suspect is declared down.
 
 use super::world::{World, addr, name};
 use crate::gossip::Counters;
@@ -24,7 +24,7 @@ fn late_loops_and_unanswered_probes_are_doubt_and_pass() {
     health.late(at(0));
     assert!(health.doubts(at(999)));
     assert!(!health.doubts(at(1_000)));
-    // One dead member probed twice says nothing of us; two do; an answer in between does not clear it.
+    // Two failures of one member do not count, failures of two members do, and one success does not clear them.
     health.probed(Some(addr(1)), Millis(500), at(1_000));
     health.probed(Some(addr(1)), Millis(500), at(1_500));
     assert!(!health.doubts(at(1_500)));
@@ -34,7 +34,7 @@ fn late_loops_and_unanswered_probes_are_doubt_and_pass() {
     assert!(health.doubts(at(2_500)));
     health.probed(None, Millis(500), at(3_000));
     assert!(!health.doubts(at(3_000)));
-    // Alone, nobody is probed any more: old failures do not stay.
+    // With no members left there are no probes, so old failures must expire.
     health.probed(Some(addr(3)), Millis(500), at(3_500));
     health.probed(Some(addr(4)), Millis(500), at(4_000));
     assert!(health.doubts(at(5_250)));
@@ -58,12 +58,12 @@ proptest! {
         let mut held = 0;
         let mut steps = steps.into_iter();
         loop {
-            let (doubting, answer, again) = steps.next().expect("it ends long before");
+            let (doubting, answer, again) = steps.next().expect("the suspicion ends well within 64 steps");
             if again {
                 prop_assert!(!suspicions.raise(accused(), timer(1)));
             }
-            let number = suspicions.ask(&accused()).expect("it stands");
-            // An answer to another question is none.
+            let number = suspicions.ask(&accused()).expect("the suspicion is pending");
+            // Results for other checks are ignored.
             suspicions.answered(number + 1, true);
             suspicions.answered(number - 1, true);
             if let Some(reached) = answer {
@@ -93,7 +93,7 @@ fn the_newest_timer_of_a_suspicion_is_the_one_that_foca_gets() {
     let mut suspicions = Suspicions::default();
     assert!(suspicions.raise(accused(), timer(4)));
     assert!(!suspicions.raise(accused(), timer(5)));
-    let Ended::Stands { timer: got, .. } = suspicions.end(&accused(), false) else { panic!("nothing holds it") };
+    let Ended::Stands { timer: got, .. } = suspicions.end(&accused(), false) else { panic!("the suspicion must expire") };
     assert_eq!(got, timer(5));
 }
 
@@ -112,7 +112,7 @@ fn a_deaf_member_doubts_itself_and_holds_its_suspicions_back() {
         if world.nodes[5].as_ref().is_some_and(|node| node.doubts_itself(world.now)) {
             doubted.get_or_insert(since);
         }
-        // Seven probes of half a second, a suspicion, and the most that it is held.
+        // Seven probes of half a second, a suspicion, and its maximum extension.
         assert!(since <= 8 * 500 + 2_000 + HELD_MAX.0, "held for ever: {} of 7", downs_said_by(&world, 5));
     }
     assert!(doubted.is_some_and(|after| after <= 1_600), "{doubted:?}");
@@ -120,7 +120,7 @@ fn a_deaf_member_doubts_itself_and_holds_its_suspicions_back() {
     assert_eq!(counted(&world, 5, |c| c.held_reached), 0);
     let first = world.downs().iter().find(|(_, by, _)| *by == 5).map(|(at, ..)| at.since(cut).0);
     assert!(first.is_some_and(|at| at >= 4_000), "its first Down came after {first:?} ms");
-    // The others have no reason to doubt themselves: what they do not hear is one member.
+    // The others stay healthy, since only one member fails their probes.
     assert!((0..8).filter(|i| *i != 5).all(|i| counted(&world, i, |c| c.held_in_doubt) == 0));
     world.cut = Box::new(|_, _| false);
     world.run_until_whole(15_000);
@@ -153,13 +153,13 @@ fn datagrams_cut(ms: u64) -> World {
 
 #[test]
 fn a_suspect_that_is_reached_directly_gets_one_more_time() {
-    // Longer than a suspicion alone, shorter than one that is held back.
+    // Longer than a plain suspicion, shorter than an extended one.
     let mut world = datagrams_cut(3_500);
     world.run(8_000);
     let by_others =
         |pick: fn(&Counters) -> u64| (0..6).filter(|i| *i != 3).map(|i| counted(&world, i, pick)).sum::<u64>();
     assert!(by_others(|c| c.held_reached) > 0);
-    assert_eq!(world.downs(), Vec::new(), "it came back within the time that it was given");
+    assert_eq!(world.downs(), Vec::new(), "it recovered within the extension");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn to_be_reached_directly_does_not_help_for_ever() {
     assert!((0..6).filter(|i| *i != 3).all(|i| down.iter().any(|(_, by, who)| *by == i && *who == name(3))));
 }
 
-/// A refutation goes to three members at random; whoever asked hears it by the answer.
+/// A refutation goes to three random members; the suspecting node gets it in the ack.
 #[test]
 fn a_suspect_that_lives_tells_the_one_who_asked() {
     const SUSPECT: usize = 9;
@@ -188,8 +188,7 @@ fn a_suspect_that_lives_tells_the_one_who_asked() {
             }
             assert!(world.now.since(cut).0 < 5_000, "nobody suspects it");
         };
-        // The question comes 1,500 ms after the suspicion. Just before, the two hear each other again, and nobody else hears
-        // the suspect.
+        // The direct check comes 1,500 ms after the suspicion. Just before it, restore the path between these two only.
         let asked = counted(&world, accuser, |c| c.confirms);
         world.run(1_450);
         world.cut = Box::new(move |from, to| {
@@ -203,13 +202,13 @@ fn a_suspect_that_lives_tells_the_one_who_asked() {
         assert!(suspected(&world), "seed {seed}");
         world.run(55);
         assert_eq!(counted(&world, accuser, |c| c.confirms), asked + 1, "seed {seed}");
-        assert!(!suspected(&world), "seed {seed}: asked, and not told");
+        assert!(!suspected(&world), "seed {seed}: the check did not bring a refutation");
     }
 }
 
 #[test]
 fn the_question_costs_a_real_death_no_time() {
-    // The odd one never answers, the even one refuses.
+    // The odd node never answers; the even one refuses the connection.
     for (victim, seed) in [(4, 51), (5, 52)] {
         let mut world = World::new(8, 0, seed);
         world.run_until_whole(10_000);
@@ -219,10 +218,10 @@ fn the_question_costs_a_real_death_no_time() {
         while world.downs().is_empty() {
             world.run(10);
         }
-        // At worst seven probes, then the suspicion's 2 s and not the question's half second.
+        // At worst seven probes plus the 2 s suspicion; the direct check adds nothing.
         let first = world.downs()[0].0.since(killed).0;
         assert!(first <= 8 * 500 + 2_000, "{first} ms");
         let asked: u64 = (0..8).map(|i| counted(&world, i, |c| c.confirms)).sum();
-        assert!(asked > 0, "nobody asked");
+        assert!(asked > 0, "no direct check was made");
     }
 }

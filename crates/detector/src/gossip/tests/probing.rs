@@ -1,4 +1,4 @@
-//! A probe waits as long as the way to its member is.
+//! Probe timeouts follow each member's round-trip time.
 
 use super::world::{World, addr};
 use crate::gossip::Counters;
@@ -26,7 +26,7 @@ fn says(from: usize, to: usize, message: Message<Id>) -> Vec<u8> {
 fn timers(i: usize) -> [Timer<Id>; 2] {
     [Timer::SendIndirectProbe { probed_id: id(i), token: 0 }, Timer::ProbeRandomMember(0)]
 }
-/// Member 0 probes `i`; the serial, and after how many milliseconds others are asked.
+/// Member 0 probes `i`. Returns the serial and the delay before indirect probes, in ms.
 fn probe(probing: &mut Probing, i: usize, number: u8, ms: u64) -> (u64, u64) {
     let [ask, next] = timers(i);
     let sends: [(SocketAddr, Vec<u8>); 1] = [(addr(i), says(0, i, Message::Ping(number)))];
@@ -34,7 +34,7 @@ fn probe(probing: &mut Probing, i: usize, number: u8, ms: u64) -> (u64, u64) {
     assert_eq!(begun.over, at(ms) + PERIOD);
     (begun.serial, begun.ask.since(at(ms)).0)
 }
-/// A whole probe of `i` that is answered after `trip`.
+/// Runs a probe of `i` that is answered after `trip`.
 fn answered(probing: &mut Probing, i: usize, number: u8, ms: u64, trip: u64) {
     let (serial, _) = probe(probing, i, number, ms);
     assert_eq!(probing.heard(&says(i, 0, Message::Ack(number)), at(ms + trip)), Some(serial));
@@ -45,20 +45,20 @@ fn answered(probing: &mut Probing, i: usize, number: u8, ms: u64, trip: u64) {
 #[test]
 fn others_are_asked_after_the_round_trip_that_was_learned() {
     let mut probing = Probing::default();
-    // Nothing is known of it: as for 200 ms.
+    // An unknown member is assumed to be 200 ms away.
     assert_eq!(probe(&mut probing, 1, 1, 0).1, 350);
     // The first sample's variation is half of it: 200 and four times 100.
     answered(&mut probing, 1, 2, 1_000, 200);
     assert_eq!(probe(&mut probing, 1, 3, 2_000).1, 600);
-    // It stays the same, so the variation goes and half a round trip and 50 ms are left.
+    // With constant samples the variation decays, leaving a margin of half a round trip plus 50 ms.
     (0..40).for_each(|n| answered(&mut probing, 1, 10 + n, 10_000 + 1_000 * u64::from(n), 200));
     assert_eq!(probe(&mut probing, 1, 90, 60_000).1, 350);
-    // One close by, and one beyond all.
+    // A very near and a very distant member hit the limits.
     answered(&mut probing, 2, 91, 61_000, 1);
     assert_eq!(probe(&mut probing, 2, 92, 62_000).1, 150);
     answered(&mut probing, 3, 93, 63_000, 1_500);
     assert_eq!(probe(&mut probing, 3, 94, 65_000).1, 1_000);
-    // Whoever comes to an address next may be elsewhere.
+    // The next node at that address may be elsewhere.
     assert_eq!(probing.known(), 3);
     probing.forget(addr(3));
     assert_eq!(probe(&mut probing, 3, 95, 66_000).1, 350);
@@ -78,7 +78,7 @@ fn an_answer_that_is_late_or_of_another_teaches_only_what_it_may() {
     assert_eq!(probing.known(), 1);
     assert_eq!(probing.over(first, at(2_000)), Over::Nothing);
     assert_eq!(probing.over(second, at(999)), Over::At(at(1_000)));
-    // What came while we stood still is an answer, but no distance.
+    // An ack received during a stall answers the probe but is not sampled.
     probing.stood_still(1_000_000_000);
     assert_eq!(probing.heard(&says(2, 0, Message::Ack(2)), at(2_100)), Some(second));
     assert_eq!(probing.known(), 1);
@@ -91,7 +91,7 @@ fn the_answer_to_a_ping_beside_the_probes_is_none_of_theirs() {
         let (serial, _) = probe(&mut probing, 1, number, 1_000 * u64::from(number));
         let beside = Message::Ack(probing.beside());
         assert_eq!(probing.heard(&says(1, 0, beside), at(1_000 * u64::from(number) + 5)), None);
-        assert_eq!(probing.known(), 0, "it tells no distance");
+        assert_eq!(probing.known(), 0, "the ack is not sampled");
         assert!(matches!(probing.over(serial, at(1_000 * u64::from(number) + 500)), Over::Fire(..)));
     }
 }
@@ -103,11 +103,11 @@ fn a_probe_ends_after_the_way_over_those_that_were_asked() {
     (0..40).for_each(|n| answered(&mut probing, 2, n, 100_000 + 1_000 * u64::from(n), 100));
     let (serial, asks) = probe(&mut probing, 1, 50, 200_000);
     assert_eq!(asks, 500);
-    // It is never over before others were asked: foca would throw the probe away.
+    // A probe never ends before its indirect probes, or foca would discard it.
     assert_eq!(probing.over(serial, at(200_500)), Over::At(at(200_550)));
     assert_eq!(probing.ask(serial), Some(timers(1)[0].clone()));
     assert_eq!(probing.ask(serial), None);
-    // Twice the way to the one asked, and the member's own: 500 and 200 and 300 and 50 ms.
+    // 500 ms, plus twice the helper's round trip (200), the member's (300) and the margin (50).
     probing.asked(&[addr(2)], at(200_500));
     assert_eq!(probing.over(serial, at(200_550)), Over::At(at(201_050)));
     assert_eq!(
@@ -118,7 +118,7 @@ fn a_probe_ends_after_the_way_over_those_that_were_asked() {
     assert_eq!(probing.heard(&says(2, 0, forwarded), at(200_700)), Some(serial));
     assert_eq!(probing.over(serial, at(200_700)), Over::Fire(Millis(700), vec![timers(1)[1].clone()]));
     assert_eq!(probing.over(serial, at(200_700)), Over::Nothing);
-    // However far those are that were asked, two seconds are the most.
+    // However distant the helpers, a probe takes at most two seconds.
     answered(&mut probing, 3, 60, 300_000, 1_500);
     let (serial, asks) = probe(&mut probing, 1, 61, 310_000);
     assert!(probing.ask(serial).is_some());
@@ -129,7 +129,7 @@ fn a_probe_ends_after_the_way_over_those_that_were_asked() {
 
 #[test]
 fn a_far_fleet_is_as_quiet_as_a_near_one() {
-    // Bytes that eight members send in a minute, one way of 1 ms and of so many.
+    // Bytes that eight members send in a minute at the given one-way latency.
     let sent = |ms: u64| {
         let mut world = World::new(8, 0, 61);
         world.one_way = Some(Millis(ms));

@@ -1,4 +1,4 @@
-//! Vantage reports: reach, digests, order, bounds.
+//! Vantage reports: delivery, digests, ordering and size limits.
 
 use super::world::{START_MS, World, name};
 use crate::gossip::identity::Id;
@@ -37,7 +37,7 @@ fn reports_of(world: &World, vantage: usize) -> Vec<(Mono, usize, &ReportIn)> {
     .collect()
 }
 
-/// Reports of servers' nodes 0, 1 and 2 by probers behind them.
+/// A converged fleet in which nodes 0 to 2 are servers and the rest are probers.
 fn served(n: usize, loss_percent: u32, seed: u64) -> World {
     let mut world = World::with_servers(n, 3, loss_percent, seed);
     world.run_until_whole(20_000);
@@ -69,7 +69,7 @@ fn a_change_reaches_every_server_within_half_a_second() {
     assert!(slowest[39] <= 500, "{slowest:?}");
 }
 
-/// A report that every way lost is said again in full: its digests alone would say nothing.
+/// A lost report is resent in full, since digests cannot be resolved without it.
 #[test]
 fn a_change_that_was_lost_is_said_again() {
     let mut world = served(6, 0, 9);
@@ -84,7 +84,7 @@ fn a_change_that_was_lost_is_said_again() {
     world.run(200);
     world.cut = Box::new(|_, _| false);
     let told = reports_of(&world, 3).iter().filter(|h| h.2.states == worse.states).count();
-    assert_eq!(told, 0, "all that was said is lost");
+    assert_eq!(told, 0, "every copy was lost");
     for _ in 0..6 {
         world.publish(3, &worse);
         world.run(250);
@@ -93,11 +93,11 @@ fn a_change_that_was_lost_is_said_again() {
     assert!((0..3).all(|i| heard.contains(&i)), "{heard:?}");
 }
 
-/// A server that a vantage cannot reach hears it by those who can.
+/// A server that a vantage cannot reach gets its reports through relays.
 #[test]
 fn a_report_finds_its_way_round_a_cut() {
     let mut world = served(12, 0, 17);
-    // Vantage 5 and server 0 cannot hear each other.
+    // Vantage 5 and server 0 cannot reach each other.
     world.cut = Box::new(|from, to| (from, to) == (5, 0) || (from, to) == (0, 5));
     for _ in 0..40 {
         world.publish(5, &all_ok(50));
@@ -114,7 +114,7 @@ fn a_report_finds_its_way_round_a_cut() {
     assert!(gaps.max().is_some_and(|gap| gap <= 1_500), "a report a second: {heard:?}");
 }
 
-/// What reports cost: a vantage says its own to the servers and two probers, and passes on what two others say to it.
+/// A vantage sends its report to the servers and two probers, and relays the reports of two others.
 #[test]
 fn reports_cost_a_few_datagrams_a_second() {
     let mut world = served(33, 0, 23);
@@ -136,7 +136,7 @@ fn reports_cost_a_few_datagrams_a_second() {
     eprintln!(
         "three servers, 30 vantages: {datagrams:.1} datagrams and {bytes:.0} bytes a second and vantage, SWIM included"
     );
-    // Three servers and two probers, twice three passed on, four of SWIM.
+    // Three servers and two probers, two relays to three servers, and four for SWIM.
     assert!(datagrams < 17.0, "{datagrams}");
 }
 
@@ -154,9 +154,9 @@ fn digests_keep_reports_fresh_and_silence_ages_them() {
         let settled: Vec<_> = heard.iter().map(|(at, _, _)| *at).collect();
         let gap = settled.windows(2).map(|w| w[1].since(w[0]).0).max();
         assert!(gap.is_some_and(|gap| gap <= 2_200), "node {i}: a gap of {gap:?} ms");
-        assert!(heard.len() >= 8, "node {i} heard {}", heard.len());
+        assert!(heard.len() >= 8, "node {i} received {}", heard.len());
     }
-    // The prober stands still while its gossip lives on: nobody may be told that all is as before.
+    // If the prober stalls while gossip keeps running, digests must stop.
     world.run(3_000);
     world.outputs.clear();
     world.run(5_000);
@@ -206,7 +206,7 @@ fn hear(spread: &mut ReportSpread, from: &str, data: &[u8]) {
     let sender = Id { name: from.into(), ..Id::at(super::world::addr(3)) };
     assert!(matches!(spread.receive_item(data, Some(&sender)), Ok(None)));
 }
-/// The sequence of the report that was told, if one was, and how often something was to be passed on.
+/// The sequence of the delivered report, if any, and the number of relay requests.
 fn came_of(heard: &Receiver<Heard>) -> (Option<u64>, usize) {
     let (mut told, mut passed) = (None, 0);
     for heard in heard.try_iter() {
@@ -223,27 +223,27 @@ fn came_of(heard: &Receiver<Heard>) -> (Option<u64>, usize) {
 fn a_digest_counts_only_with_its_states() {
     let (mut spread, heard) = spread(Role::Prober);
     let (a, b) = (all_ok(9), states(9, |_| TargetState::Failing));
-    // The digest comes before its report: passed on, not believed, until the report is there.
+    // A digest that precedes its report is relayed, but only delivered once the report arrives.
     hear(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
     assert_eq!(came_of(&heard), (None, 1));
     hear(&mut spread, "v1", &encode_full("v1", 5, 1, &a).unwrap());
     assert_eq!(came_of(&heard), (Some(2), 1));
-    // A digest of other states is not believed.
+    // A digest of other states is not delivered.
     hear(&mut spread, "v1", &encode_digest("v1", 5, 4, &b, 3));
     assert_eq!(came_of(&heard), (None, 1));
-    // Nothing old, nothing twice, nothing of an earlier start.
+    // Stale reports, duplicates and earlier incarnations are ignored.
     hear(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
     hear(&mut spread, "v1", &encode_full("v1", 4, 9, &b).unwrap());
     assert_eq!(came_of(&heard), (None, 0));
     // A new start counts from 1.
     hear(&mut spread, "v1", &encode_full("v1", 6, 1, &b).unwrap());
     assert_eq!(came_of(&heard), (Some(1), 1));
-    // Nobody tells us what we see.
+    // Reports in our own name are ignored.
     hear(&mut spread, "v0", &encode_full("v0", 9, 9, &b).unwrap());
     assert_eq!(came_of(&heard), (None, 0));
 }
 
-/// Its number is lower where the clock of the machine before was ahead.
+/// The replacement's incarnation is lower if the old host's clock was ahead.
 #[test]
 fn a_vantage_on_another_machine_is_heard_once_the_one_before_is_silent() {
     let (mut spread, heard) = spread(Role::Prober);
@@ -252,10 +252,10 @@ fn a_vantage_on_another_machine_is_heard_once_the_one_before_is_silent() {
         came_of(&heard).0
     };
     assert_eq!(say(5, 1), Some(1));
-    assert!((1..30).all(|sequence| say(4, sequence).is_none()), "these may be on their way for long");
-    assert_eq!(say(5, 2), Some(2), "the one before lives");
+    assert!((1..30).all(|sequence| say(4, sequence).is_none()), "these may just be delayed");
+    assert_eq!(say(5, 2), Some(2), "the old host is still alive");
     assert!((1..30).all(|sequence| say(4, sequence).is_none()));
-    assert!((1..100).all(|_| say(4, 7).is_none()), "one report that goes round is no second machine");
+    assert!((1..100).all(|_| say(4, 7).is_none()), "duplicates of one report do not indicate a new host");
     assert_eq!((say(4, 30), say(4, 31)), (Some(30), Some(31)));
     assert_eq!(say(5, 3), Some(3), "a later start always counts");
 }
@@ -264,9 +264,9 @@ fn a_vantage_on_another_machine_is_heard_once_the_one_before_is_silent() {
 fn only_a_prober_passes_on_and_only_what_it_has_first_hand() {
     let (mut prober, heard) = spread(Role::Prober);
     hear(&mut prober, "v2", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
-    assert_eq!(came_of(&heard), (Some(1), 0), "what was passed on ends here");
+    assert_eq!(came_of(&heard), (Some(1), 0), "a relayed report is not relayed again");
     hear(&mut prober, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
-    assert_eq!(came_of(&heard), (None, 0), "and is no news first hand");
+    assert_eq!(came_of(&heard), (None, 0), "the first-hand copy is then a duplicate");
     hear(&mut prober, "v1", &encode_full("v1", 5, 2, &all_ok(9)).unwrap());
     assert_eq!(came_of(&heard), (Some(2), 1));
     let (mut server, heard) = spread(Role::Observer);
@@ -279,7 +279,7 @@ fn any_state() -> impl Strategy<Value = TargetState> {
     prop_oneof![Just(Unseen), Just(Ok), Just(Slow), Just(UserPath), Just(Failing)]
 }
 
-/// Of two thousand targets a vantage of two hundred probes fifty.
+/// With 200 vantages and 2,000 targets, each vantage probes 50.
 #[test]
 fn targets_that_are_not_probed_cost_little() {
     let seen = |i: usize| i.is_multiple_of(40);
@@ -291,8 +291,7 @@ fn targets_that_are_not_probed_cost_little() {
     assert!(full.len() < 500, "{} bytes", full.len());
 }
 
-/// What a slow target is slow for is said where it is so, and costs a few bytes; a member that does not know it takes the same
-/// target as slow.
+/// The user-path flag costs a few bytes and only when set. A member that does not know it reads the target as slow.
 #[test]
 fn a_user_path_is_told_apart_and_older_members_read_slow() {
     use prost::Message as _;
@@ -307,7 +306,7 @@ fn a_user_path_is_told_apart_and_older_members_read_slow() {
     let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&user_path)[..]).unwrap();
     wire.user_paths.clear();
     assert_eq!(wire.encode_to_vec(), bytes(&slow), "all else is the same, the hash too");
-    // A bit on what is not slow means nothing, and a list of another length is no list.
+    // The bit is ignored on targets that are not slow, and a bitmap of the wrong length is rejected.
     wire.user_paths = squeeze(&[0xff; 3]);
     assert_eq!(
         decode(&wire.encode_to_vec()).unwrap().body,
@@ -315,7 +314,7 @@ fn a_user_path_is_told_apart_and_older_members_read_slow() {
     );
     wire.user_paths = squeeze(&[0xff; 4]);
     assert!(decode(&wire.encode_to_vec()).is_err());
-    // Where there is no room for it the report is said without.
+    // The bitmap is omitted if it does not fit.
     let mix = |i: usize| [TargetState::UserPath, TargetState::Slow, TargetState::Ok][i * i % 7 % 3];
     let large = OwnReport { rtt: Vec::new(), ..states(4_000, mix) };
     let said = decode(&bytes(&large)).unwrap().body.unwrap().0;
@@ -323,8 +322,8 @@ fn a_user_path_is_told_apart_and_older_members_read_slow() {
     assert!(said == large.states || said == large.states.iter().map(plain).collect::<Vec<_>>());
 }
 
-/// Whoever fails for the same cause costs three bytes together, and where all is well it costs none. A reader of the version before
-/// finds the field unknown and all else as it was.
+/// A run of targets with one cause costs three bytes, and a healthy fleet costs none. The previous version ignores the
+/// field.
 #[test]
 fn a_cause_is_said_of_those_that_fail() {
     use prost::Message as _;
@@ -339,7 +338,7 @@ fn a_cause_is_said_of_those_that_fail() {
     let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&one)[..]).unwrap();
     wire.causes.clear();
     assert_eq!(wire.encode_to_vec(), bytes(&plain), "all else is the same, the hash too");
-    // Runs of others than those that fail are no report; what a later version says is none to this one.
+    // Runs must cover exactly the failing targets. Unknown cause codes are ignored.
     for (runs, taken) in [
         (vec![1, 299], None),
         (vec![1, 301], None),
@@ -352,7 +351,8 @@ fn a_cause_is_said_of_those_that_fail() {
         let read = decode(&wire.encode_to_vec()).ok().map(|parsed| parsed.body.unwrap().2.len());
         assert_eq!(read, taken, "{runs:?}");
     }
-    // Where each fails for a reason of its own, round-trip times make room; in a larger fleet they do not suffice.
+    // With a different cause per target, round-trip times are dropped to make room. In a larger fleet the causes go
+    // too.
     let many = because(&|at| Cause::Status(100 + (at * 7 % 900) as u16));
     let said = decode(&bytes(&many)).unwrap().body.unwrap();
     assert!(said.2 == many.causes && said.1.is_empty());
@@ -377,7 +377,7 @@ fn another_cause_of_the_same_state_is_news() {
     assert!((0..3).all(told), "{heard:?}");
 }
 
-/// Why a target fails is known soon after it has changed. Where it changes all the time that costs a word a second, as ever.
+/// A changed cause is delivered soon, and a flapping cause still costs only one report a second.
 #[test]
 fn another_cause_of_a_failure_is_told_with_the_next_word() {
     let mut world = served(6, 0, 9);
@@ -395,7 +395,7 @@ fn another_cause_of_a_failure_is_told_with_the_next_word() {
         let by = |server: usize| heard.iter().filter(move |h| h.1 == server).map(|h| h.2.causes.clone());
         [0, 1, 2].map(|server| by(server).collect::<Vec<_>>())
     };
-    // Long enough for the change itself to be said thrice, and far from the next full report that is due anyway.
+    // Long enough for the three copies of the change, and well before the next periodic full report.
     say(5_000, &|_| Cause::Refused);
     let told = say(2_000, &|_| Cause::NoAnswer);
     assert!(told.iter().all(|by| by.contains(&vec![(2, Cause::NoAnswer)])), "{told:?}");
@@ -457,7 +457,7 @@ proptest! {
         let parsed = decode(&encode_full("v1", incarnation, sequence, &report).unwrap()).unwrap();
         prop_assert_eq!((parsed.incarnation, parsed.sequence, parsed.revision), (incarnation, sequence, revision));
         prop_assert_eq!(parsed.own, own);
-        // Of very many targets not all fits: the times of the way are left out first, then the causes.
+        // If a large report does not fit, round-trip times are dropped first, then causes.
         let (_, rtt, said) = parsed.body.clone().unwrap_or_default();
         prop_assert!(rtt == report.rtt || rtt.is_empty());
         prop_assert!(said == report.causes || said.is_empty() && rtt.is_empty());

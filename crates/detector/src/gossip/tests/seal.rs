@@ -1,4 +1,4 @@
-//! Sealing: round trip, and every way a datagram is refused.
+//! Datagram encryption: round trips and every drop reason.
 
 use super::world::{KEY, OTHER_KEY, START_MS, World, addr, node};
 use crate::gossip::identity::{Id, Role, WireCodec};
@@ -21,7 +21,7 @@ fn post(keys: &str, who: &str, generation: u64) -> Post {
 fn at(wall_ms: u64) -> Moment {
     Moment { now: Mono(9_000_000_000), wall_ms }
 }
-/// What foca says from one to another.
+/// Encodes a message as foca would.
 fn said(src: &Id, dst: &Id, message: Message<Id>, rest: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     let header = Header { src: src.clone(), src_incarnation: 3, dst: dst.clone(), message };
@@ -36,7 +36,7 @@ fn among(members: &[Id]) -> impl Fn(u64) -> Option<Id> {
     |hash| members.iter().find(|id| id.hash() == hash).cloned()
 }
 
-/// A says things to B.
+/// Two transports; A sends to B.
 struct Pair {
     a: Post,
     b: Post,
@@ -52,11 +52,11 @@ impl Pair {
     fn open(&mut self, bytes: &[u8]) -> Result<Vec<u8>, DropReason> {
         self.b.open(bytes, &nobody, at(5)).map(|taken| taken.payload)
     }
-    /// B says something to A: from then on it is known to know A.
+    /// B replies to A, after which A knows that B knows it.
     fn answer(&mut self) -> usize {
         let answer = said(&self.ids.1, &self.ids.0, Message::Ack(1), &[]);
         let sealed = self.b.seal(&answer, at(5)).unwrap().bytes;
-        // Whoever speaks to a member has it among its own.
+        // A node has every peer it talks to in its member list.
         let members = [self.ids.1.clone()];
         assert_eq!(self.a.open(&sealed, &among(&members), at(5)).unwrap().payload, answer);
         sealed.len()
@@ -70,7 +70,7 @@ fn who_has_pinged_for_another_can_read_the_answer() {
     let sealed = pair.b.seal(&ping, at(5)).unwrap().bytes;
     pair.a.open(&sealed, &nobody, at(5)).unwrap();
     let answer = pair.seal(b"a report");
-    assert!(pair.open(&answer).is_ok(), "B has A for no member");
+    assert!(pair.open(&answer).is_ok(), "B does not have A as a member");
 }
 
 proptest! {
@@ -129,7 +129,7 @@ fn what_lies_behind_the_window_is_a_replay() {
     assert_eq!(pair.open(&sealed[0]), Err(DropReason::Replayed));
     assert_eq!(pair.open(&sealed[1]), Err(DropReason::Replayed));
     assert!(pair.open(&sealed[2]).is_ok());
-    // A later start begins a new window; the earlier one is over, by whatever name it comes.
+    // A new generation starts a new window. The old one is rejected, by hash or by full identity.
     pair.answer();
     let short = pair.seal(b"x");
     pair.ids.0 = id("a", 2);
@@ -162,18 +162,18 @@ fn each_refusal_has_its_reason() {
     }
     let foreign = seal(OTHER_KEY, &a, &b);
     assert_eq!(open(&mut to, &foreign), Err(DropReason::UnknownKey));
-    // The stranger writes our key's hint over its own: it still does not open.
+    // Copying our key hint onto a foreign datagram does not make it decrypt.
     let mut dressed = foreign.clone();
     dressed[1..3].copy_from_slice(&good[1..3]);
     assert_eq!(open(&mut to, &dressed), Err(DropReason::Forged));
-    // A recording of an hour ago, to one that knows no counters.
+    // A capture from an hour ago, replayed to a node with no counters.
     assert_eq!(to.open(&good, &nobody, at(START_MS + 3_600_000)), Err(DropReason::Clock));
     assert!(open(&mut to, &good).is_ok());
     let own = seal(KEY, &b, &b);
     assert_eq!(open(&mut to, &own), Err(DropReason::Malformed));
     let mut long = Post::new(Keyring::parse(KEY).unwrap(), a.clone());
     assert!(long.seal(&said(&a, &b, Message::Broadcast, &[0; MAX_DATAGRAM]), at(1)).is_none());
-    // A holder of the key that uses another one's nonce.
+    // A key holder that uses another member's nonce.
     let mut thief = Sealer::new(Keyring::parse(KEY).unwrap(), id("c", 1).hash());
     let (whole, rest) = (Some((id("d", 1), START_MS)), Rest::Updates(Vec::new()));
     let content = write(&Content { whole, incarnation: 0, tag: 0, number: 1, about: None, rest });
@@ -189,12 +189,12 @@ fn a_datagram_is_for_one_member_and_one_start_of_it() {
     for other in [id("c", 1), id("b", 2), Id { salt: 78, ..id("b", 1) }, Id { role: Role::Observer, ..id("b", 1) }] {
         let mut to = Post::new(Keyring::parse(KEY).unwrap(), other.clone());
         assert_eq!(to.open(&sealed, &nobody, at(5)), Err(DropReason::Misaddressed));
-        // With the other's hint it is still for the first one.
+        // Changing the receiver hint does not change the authenticated receiver.
         let mut bent = sealed.clone();
         bent[3..5].copy_from_slice(&other.hash().to_be_bytes()[..2]);
         assert_eq!(to.open(&bent, &nobody, at(5)), Err(DropReason::Forged));
     }
-    // By the address alone one may announce itself, and nothing else.
+    // Only announcements may be sent to a bare address.
     let stand_in = Id::at(b.addr);
     let mut to = Post::new(Keyring::parse(KEY).unwrap(), b.clone());
     let ping = from.seal(&said(&a, &stand_in, Message::Ping(1), &[]), at(5)).unwrap().bytes;
@@ -208,17 +208,17 @@ fn a_sender_is_named_whole_until_it_is_known() {
     let mut pair = Pair::new();
     let whole = pair.seal(b"x");
     assert!(pair.open(&whole).is_ok());
-    assert_eq!(pair.seal(b"x").len(), whole.len(), "nothing shows that it is known");
+    assert_eq!(pair.seal(b"x").len(), whole.len(), "A cannot tell yet that B knows it");
     // Broadcast tag, incarnation and one byte.
     let shortest = OVERHEAD + 3;
-    assert_eq!(pair.answer(), OVERHEAD + 3, "it was named whole by whoever asks");
+    assert_eq!(pair.answer(), OVERHEAD + 3, "A addressed B by its full identity");
     let short = pair.seal(b"x");
     assert_eq!(short.len(), shortest);
     assert_eq!(pair.open(&short), Ok(said(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x")));
-    // To another start of the same member it is whole again.
+    // A new generation of the peer gets the full identity again.
     pair.ids.1 = id("b", 2);
     assert_eq!(pair.seal(b"x").len(), whole.len());
-    // And under a new identity of its own.
+    // So does everyone after our own identity changes.
     pair.ids = (id("a", 2), id("b", 1));
     assert!(pair.a.seal(&said(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x"), at(5)).is_none(), "not yet its own");
     pair.a.set_own(&pair.ids.0);
@@ -227,7 +227,7 @@ fn a_sender_is_named_whole_until_it_is_known() {
     assert!(pair.open(&renewed).is_ok());
     pair.answer();
     assert_eq!(pair.seal(b"x").len(), shortest);
-    // Ten minutes of silence, and nobody is taken to remember.
+    // After ten minutes of silence, assume the peer has forgotten us.
     let later = Moment { now: Mono(9_000_000_000) + Millis(600_000), wall_ms: 5 };
     let late = pair.a.seal(&said(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x"), later).unwrap();
     assert_eq!(late.bytes.len(), whole.len());
@@ -236,7 +236,7 @@ fn a_sender_is_named_whole_until_it_is_known() {
 #[test]
 fn a_sender_that_others_have_named_is_known_by_its_hash() {
     let mut pair = Pair::new();
-    // A has heard of B from others, and B of A: no word was said between them. B speaks first.
+    // A and B know each other only through gossip. B sends first.
     let (a, b) = pair.ids.clone();
     let first = pair.b.seal(&said(&b, &a, Message::Ping(1), &[]), at(5)).unwrap().bytes;
     assert!(pair.a.open(&first, &nobody, at(5)).is_ok());
@@ -272,7 +272,7 @@ fn others_are_named_by_hash_once_all_have_heard_of_them() {
         assert_eq!(whole.len() - short.len(), shorter);
         let taken = pair.b.open(&whole, &nobody, at(5)).unwrap();
         assert_eq!((&taken.payload, taken.left_out), (said, 0));
-        // By hash it is the same where C is known, and says less where not; B always knows itself.
+        // A hash resolves if C is known and is dropped otherwise. B always knows itself.
         let taken = pair.b.open(&short, &nobody, at(5));
         if said == &gossip {
             let taken = taken.unwrap();
@@ -293,7 +293,7 @@ fn others_are_named_by_hash_once_all_have_heard_of_them() {
             .unwrap()
             .unwrap();
     }
-    // A newcomer is fed whole identities.
+    // A new member gets full identities.
     let young = id("d", 1);
     pair.a.is_up(&young, later.now);
     let asks = |dst: &Id| said(&a, dst, Message::IndirectPing { origin: c.clone(), probe_number: 9 }, &[]);
@@ -384,7 +384,7 @@ fn a_counter_that_comes_to_its_end_ends_the_identity_and_never_comes_round() {
     assert_eq!(node.foca().identity().generation, before.generation + 1);
     assert_eq!(node.counters().rejoins, 0);
     assert!(world.whole());
-    assert_eq!(world.downs(), Vec::new(), "nobody takes it for a loss");
+    assert_eq!(world.downs(), Vec::new(), "nobody treats the renewal as a failure");
 }
 
 #[test]

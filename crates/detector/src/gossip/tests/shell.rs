@@ -1,4 +1,4 @@
-//! The shell on real sockets: two nodes find each other, a report crosses, one leaves.
+//! The I/O task on real sockets: discovery, reports, leaving and keyring reloads.
 
 use super::world::{KEY, OTHER_KEY, name};
 use crate::gossip::shell::{Clock, Handle, Ports, Snapshot, Start, StartError, spawn, start as start_shell};
@@ -34,7 +34,7 @@ async fn start(i: usize, seeds: Vec<SocketAddr>) -> (SocketAddr, Handle, Receive
 }
 
 async fn next(outputs: &mut Receiver<GossipOutput>) -> GossipOutput {
-    tokio::time::timeout(Duration::from_secs(10), outputs.recv()).await.expect("in time").expect("the node lives")
+    tokio::time::timeout(Duration::from_secs(10), outputs.recv()).await.expect("in time").expect("the node is running")
 }
 
 #[tokio::test]
@@ -61,7 +61,7 @@ async fn two_nodes_meet_report_and_part() {
 #[tokio::test]
 async fn a_connection_to_the_gossip_port_is_taken_and_closed() {
     let (address, node, _outputs, task) = start(0, vec![]).await;
-    // More than are taken in one go: the rest waits its turn.
+    // Connect repeatedly; any that are not accepted at once wait in the backlog.
     for _ in 0..100 {
         let connected = tokio::time::timeout(Duration::from_secs(10), async {
             let mut stream = TcpStream::connect(address).await.expect("taken");
@@ -75,7 +75,7 @@ async fn a_connection_to_the_gossip_port_is_taken_and_closed() {
 
 #[tokio::test]
 async fn a_port_taken_for_connections_still_carries_datagrams() {
-    // A port that is free for connections may be somebody's for datagrams: then another one is taken.
+    // A port that is free for TCP may be in use for UDP; if so, try another.
     let mut tried = Vec::new();
     let ports = loop {
         tried.push(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
@@ -131,8 +131,8 @@ async fn a_changed_keyring_file_is_taken_and_a_bad_one_is_not() {
     for snapshot in &mut seen {
         until(snapshot, "no key", |s| s.counters.keyrings_refused == 2).await;
     }
-    // As a rotation goes: first everybody opens by the new key, then everybody seals by it. They look at the file at moments
-    // of their own, so that in one step one would seal by what the other does not yet know.
+    // Rotate in two steps: accept the new key everywhere, then encrypt with it. Nodes reload at different times, so a
+    // single step would leave one unable to decrypt.
     for (taken, keys) in [(1, [KEY, OTHER_KEY]), (2, [OTHER_KEY, KEY])] {
         write_keys(&path, &format!("{}\n{}\n", keys[0], keys[1]), 0o600);
         for snapshot in &mut seen {
@@ -177,5 +177,5 @@ fn a_start_is_above_all_that_the_last_one_used() {
     assert_eq!(next_start(None, 50 * day), 50 * day);
     assert_eq!(next_start(Some(49 * day), 50 * day), 50 * day);
     let again = next_start(Some(50 * day), 40 * day);
-    assert!(again > 50 * day + 1_000, "the clock was set back, and the last life renewed itself a thousand times");
+    assert!(again > 50 * day + 1_000, "the clock was set back, and the previous process renewed its identity a thousand times");
 }

@@ -14,7 +14,7 @@ pub(crate) const START_MS: u64 = 1_790_000_000_000;
 pub(crate) fn addr(i: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], 1000 + i as u16))
 }
-/// Whose address it is; nobody's is beyond all nodes.
+/// The index of the node at `addr`. Unknown addresses map past the last node.
 fn place(addr: SocketAddr) -> usize {
     usize::from(addr.port()).wrapping_sub(1000)
 }
@@ -44,7 +44,7 @@ pub(crate) fn node_as(role: Role, i: usize, incarnation: u64, seed: u64, now: Mo
     Node::new(config, now)
 }
 
-/// What is on its way to a node.
+/// A message in flight to a node.
 pub(crate) enum Parcel {
     Datagram { from: SocketAddr, bytes: Vec<u8> },
     Answer { number: u64, reached: bool },
@@ -62,19 +62,19 @@ pub(crate) struct World {
     pub(crate) now: Mono,
     pub(crate) nodes: Vec<Option<Node>>,
     pub(crate) outputs: Vec<(Mono, usize, GossipOutput)>,
-    /// Whether a datagram from .0 to .1 is cut off.
+    /// Whether datagrams from the first node to the second are dropped.
     pub(crate) cut: Box<dyn Fn(usize, usize) -> bool>,
-    /// Whether TCP alone gets through where `cut` cuts.
+    /// Whether TCP still gets through where `cut` drops datagrams.
     pub(crate) tcp_passes: bool,
-    /// How late every datagram and answer is; none is 0.2 to 2 ms.
+    /// One-way latency. `None` means 0.2 to 2 ms.
     pub(crate) one_way: Option<Millis>,
-    /// The first so many are servers.
+    /// The first `servers` nodes are servers.
     servers: usize,
     paused: Option<usize>,
     held: Vec<Parcel>,
     wire: BTreeMap<(Mono, u64), (usize, Parcel)>,
     sent: u64,
-    /// Deadlines that came.
+    /// Number of timer wakeups.
     pub(crate) ticks: u64,
     seed: u64,
     loss: u32,
@@ -109,7 +109,7 @@ impl World {
         }
     }
 
-    /// The same, the first `servers` of them servers.
+    /// Like `new`, but the first `servers` nodes are servers.
     pub(crate) fn with_servers(n: usize, servers: usize, loss_percent: u32, seed: u64) -> Self {
         let mut world = Self::new(n, loss_percent, seed);
         world.servers = servers;
@@ -168,9 +168,9 @@ impl World {
         self.wire.insert((Mono(self.now.0 + delay), self.sent), (to, parcel));
     }
 
-    /// A question's TCP connections: a lost segment would be sent again after its time, so it is no answer. Of dead
-    /// members the even ones refuse (the process died), the odd ones are silent (the machine did). A process that
-    /// stands still is reached: its system takes the connection.
+    /// Simulates a direct TCP check. A lost segment counts as no answer, since its retransmission would be too late.
+    /// Dead even-numbered members refuse (the process died) and odd ones are silent (the host died). A stalled process
+    /// is reachable, because its kernel accepts the connection.
     fn connect(&mut self, from: usize, to: usize, number: u64) {
         let lost = QUESTION_TRIES.iter().all(|_| self.lost(from, to) || self.lost(to, from));
         let reached = self.nodes.get(to).is_some_and(Option::is_some);
@@ -183,7 +183,7 @@ impl World {
         self.event(i, Event::Publish(report.clone()));
     }
 
-    /// Runs to `until`, every event in its order.
+    /// Processes events in order up to `until`.
     pub(crate) fn run_until(&mut self, until: Mono) {
         loop {
             let node = self.nodes.iter().enumerate();
@@ -208,7 +208,7 @@ impl World {
         self.run_until(self.now + Millis(ms));
     }
 
-    /// Node `i` stands still for `ms`, like a stopped process: its datagrams wait in its socket.
+    /// Stalls node `i` for `ms`, like a stopped process whose datagrams queue in its socket.
     pub(crate) fn pause(&mut self, i: usize, ms: u64) {
         self.paused = Some(i);
         self.run(ms);
@@ -231,7 +231,7 @@ impl World {
     pub(crate) fn run_until_whole(&mut self, within_ms: u64) -> u64 {
         let start = self.now;
         while !self.whole() {
-            assert!(self.now.since(start).0 < within_ms, "not whole within {within_ms} ms (seed {})", self.seed);
+            assert!(self.now.since(start).0 < within_ms, "not converged within {within_ms} ms (seed {})", self.seed);
             self.run(50);
         }
         self.now.since(start).0

@@ -1,4 +1,4 @@
-//! Targets that fail now and then, and targets that die while they do.
+//! Targets that fail intermittently, and targets that die while doing so.
 
 use crate::probe::judge::{Judge, Outcome, Tuning};
 use tidegate_domain::TargetState::{self, Failing, Ok, Slow};
@@ -37,7 +37,7 @@ struct Target {
     check: Check,
 }
 impl Target {
-    /// One that has answered for a while.
+    /// A target with a clean history.
     fn new(unhealthy_after: u8) -> Self {
         let mut new = Self { judge: Judge::default(), check: check(unhealthy_after) };
         (0..64).for_each(|_| _ = new.take(OK));
@@ -55,13 +55,14 @@ impl Target {
         };
         outcomes.chars().map(|c| self.take(one(c))).collect()
     }
-    /// How many failures in a row it takes from now on.
+    /// The number of consecutive failures until it is marked failing.
     fn dies(&mut self) -> usize {
         (1..).find(|_| self.take(BAD) == Failing).unwrap_or(usize::MAX)
     }
 }
 
-/// Of 20 × 1,000 results: how often it was called failing, how often the streak alone would have, in how many it was slow.
+/// Over 20 × 1,000 results, counts transitions to failing, transitions a plain streak rule would make, and results in
+/// the slow state.
 fn calls(unhealthy_after: u8, percent: u64) -> (u32, u32, u32) {
     let (mut calls, mut streaks, mut slow) = (0, 0, 0);
     for seed in 0..20 {
@@ -91,7 +92,7 @@ fn what_errs_now_and_then_is_not_called_failing() {
             assert!(percent > 5 || slow < 5_000, "{unhealthy_after}, {percent} %: slow in {slow}");
         }
     }
-    // Without its history the same target is called so hundreds of times.
+    // A plain streak rule would mark the same target failing over a thousand times.
     assert!(calls(2, 30).1 > 1_000);
 }
 
@@ -106,19 +107,19 @@ fn what_mostly_fails_is_called_failing() {
 fn a_clean_target_dies_as_fast_as_its_check_says() {
     for after in [1, 2, 3, 5] {
         assert_eq!(Target::new(after).dies(), usize::from(after));
-        // Nor does one outage, long or short, hide the next one,
+        // One earlier outage, long or short, does not delay detecting the next.
         for outage in [usize::from(after), 10, 60] {
             let mut target = Target::new(after);
             target.all(&"x".repeat(outage));
-            assert_eq!(target.all("......").last(), Some(&Ok), "it returns as one that is well");
+            assert_eq!(target.all("......").last(), Some(&Ok), "it recovers as healthy");
             assert_eq!(target.dies(), usize::from(after), "after an outage of {outage}");
         }
-        // nor are a few results a rate.
+        // A few results do not establish a rate.
         let mut young = Target { judge: Judge::default(), check: check(after) };
         young.all(".x.x..");
         assert_eq!(young.dies(), usize::from(after));
     }
-    // One stray failure takes one result more, where the check asks for two.
+    // After one stray failure, a threshold of two needs one more result.
     let stray = |after| {
         let mut target = Target::new(after);
         target.all("x..........");
@@ -154,11 +155,11 @@ fn erring_begins_at_three_of_twenty_and_ends_at_one() {
     // The last twenty hold two, then one.
     assert_eq!(target.all("...............").last(), Some(&Slow));
     assert_eq!(target.all("....").last(), Some(&Ok));
-    // A place that was called failing and answers in part is erring with its first answer, not after three in a row.
+    // A failing target that partly answers becomes intermittent on its first answer, not after three in a row.
     let mut half = Target::new(2);
-    assert_eq!(half.all("xx.x.").last(), Some(&Slow), "called failing, and erring since");
+    assert_eq!(half.all("xx.x.").last(), Some(&Slow), "marked failing, then intermittent");
     assert!(half.all("x.x.xx.x").iter().all(|s| *s == Slow));
-    // Forgotten is forgotten.
+    // Forgetting clears the history.
     assert!(half.judge.forget());
     assert_eq!(half.all("..........").last(), Some(&Ok));
     assert_eq!(half.dies(), 2);
@@ -168,10 +169,10 @@ fn erring_begins_at_three_of_twenty_and_ends_at_one() {
 fn probes_that_are_lost_on_their_way_make_nobody_erring() {
     let mut target = Target::new(2);
     assert!(target.all(&"-..-.-....".repeat(10)).iter().all(|s| *s == Ok), "one in three is lost");
-    // They explain a streak, so that the loss does not accuse it either; a death is found all the same.
+    // Timeouts lengthen the required streak, so loss does not mark it failing, but a real outage is still detected.
     assert_eq!(target.all("--..----.....").last(), Some(&Ok));
     assert!((5..=10).contains(&target.dies()));
-    // Silent from the beginning, silent at once: that is no loss.
+    // Timeouts on a clean target are an outage, not loss.
     let mut hung = Target::new(2);
     assert_eq!(hung.all("--"), [Ok, Failing]);
 }
@@ -180,5 +181,5 @@ fn probes_that_are_lost_on_their_way_make_nobody_erring() {
 fn what_is_kept_of_a_target_does_not_grow() {
     assert!(size_of::<Judge>() <= 64, "{}", size_of::<Judge>());
     let mut target = Target::new(255);
-    assert_eq!(target.dies(), 255, "longer than what is kept");
+    assert_eq!(target.dies(), 255, "a streak longer than the history");
 }

@@ -1,4 +1,4 @@
-//! Streaks, time-outs, the schedule, and doubt: each part alone.
+//! Unit tests for streaks, timeouts, the schedule and the self-check.
 
 use crate::probe::judge::{Judge, Outcome, Tuning};
 use crate::probe::schedule::Schedule;
@@ -28,7 +28,7 @@ fn streaks_decide_and_the_first_answer_alone() {
     use TargetState::{Failing, Ok, Slow, Unseen};
     assert_eq!(states(&[OK, BAD, BAD, OK, BAD, BAD, BAD]), [Ok, Ok, Ok, Ok, Ok, Ok, Failing]);
     assert_eq!(states(&[BAD, OK, BAD, BAD, BAD, OK, OK]), [Unseen, Ok, Ok, Ok, Failing, Failing, Ok]);
-    // At a start, too, one lost probe accuses nobody; dead is dead after the whole streak, not later.
+    // At startup, too, failing takes exactly the full streak.
     assert_eq!(states(&[BAD, BAD, BAD, BAD]), [Unseen, Unseen, Failing, Failing]);
     let mut slow = vec![OK; 10];
     slow.extend([SLOW, SLOW, SLOW, OK, OK]);
@@ -75,17 +75,17 @@ fn the_way_there_is_not_the_endpoints_fault() {
     assert_eq!(far(&http(false), 210_000), (true, Millis(670)));
     assert_eq!(far(&http(true), 210_000), (true, Millis(880)));
     assert_eq!(far(&tight(CheckKind::Tcp), 210_000), (true, Millis(460)));
-    assert_eq!(far(&http(false), 300), (false, Millis(400)), "what is near has the check's own limit");
+    assert_eq!(far(&http(false), 300), (false, Millis(400)), "a nearby target uses the check's timeout");
     let hasty = Check { timeout: Millis(20), ..http(false) };
     assert_eq!(far(&hasty, 300), (false, Millis(20)), "the margin does not lengthen a short limit");
-    // What was near and has got far is learned, although it does not answer in its time any more.
+    // A target that moves further away is relearned even though its probes time out.
     let mut judge = Judge::default();
     let (check, mut probes) = (http(false), 0);
     judge.reached(1_000, &check, &tuning);
     (0..50).for_each(|_| _ = judge.take(Outcome::Answered { rtt_us: 2_500 }, &check, &tuning));
     assert_eq!(judge.timeout(&check, &tuning), Millis(257));
     while judge.timeout(&check, &tuning) < Millis(430) {
-        assert!(!judge.reached(210_000, &check, &tuning), "only the first probe says nothing");
+        assert!(!judge.reached(210_000, &check, &tuning), "only the first probe is discarded");
         probes += 1;
         assert!(probes < 30, "not learned");
     }
@@ -116,7 +116,7 @@ fn starts_are_spread_and_missed_ones_are_skipped() {
     }
     assert_eq!(seen[7], 0);
     assert!(seen.iter().enumerate().all(|(i, n)| *n == 2 || i == 7));
-    // After a pause of 10 s each target starts once, on its own beat, not twenty times.
+    // After a pause of 10 s each target starts once, keeping its phase, not twenty times.
     let late = schedule.due(start + Millis(11_000));
     assert_eq!(late.len(), 499);
     assert!(schedule.next() > Some(start + Millis(11_000)));
@@ -135,7 +135,7 @@ fn a_pause_voids_what_straddles_it_and_brings_doubt() {
     assert!(own.own().self_doubt, "two rounds are not over");
     own.turn(at(2_400), Millis(500));
     assert!(!own.own().self_doubt);
-    // a target that is probed once in ten minutes keeps nobody in doubt for twenty
+    // A ten-minute probe interval does not cause twenty minutes of self-doubt.
     assert!(own.turn(at(4_000), Millis(600_000)));
     (1..=150).for_each(|i| assert!(!own.turn(at(4_000 + i * 20), Millis(600_000))));
     assert!(!own.own().self_doubt);
@@ -149,16 +149,16 @@ fn a_cut_is_over_when_enough_is_reached_by_the_electorates_rule() {
     let mut told = |index, reached| own.reference(index, reached);
     // Two of one network are not enough.
     assert_eq!([told(0, true), told(1, true), told(2, true), told(2, true)], [AsBefore, AsBefore, First, AsBefore]);
-    assert_eq!([told(2, false), told(2, true)], [AsBefore; 2], "one failure is no cut");
+    assert_eq!([told(2, false), told(2, true)], [AsBefore; 2], "one failure is not a loss of connectivity");
     assert_eq!([told(2, false), told(2, false), told(2, true)], [AsBefore, AsBefore, Again]);
-    // One of the two of a network is enough beside the other.
+    // One reference per network is enough.
     assert_eq!([told(0, false), told(0, false), told(0, true)], [AsBefore; 3]);
-    // New references: whether enough of them were ever reached is asked anew.
+    // New references reset whether connectivity was ever established.
     own.reference(2, false);
     own.reference(2, false);
     own.set_references(vec!["c".to_owned()]);
     assert_eq!([own.reference(0, true), own.reference(0, true)], [First, AsBefore]);
-    // But who reaches enough, and is given others, was not cut off; unless one of these fails first.
+    // A connected vantage stays connected with new references, unless one of them fails first.
     own.set_references(vec!["d".to_owned()]);
     assert_eq!([own.reference(0, true), own.reference(0, true)], [AsBefore; 2]);
     own.set_references(vec!["e".to_owned()]);
@@ -171,7 +171,7 @@ fn references_count_by_network_and_one_lost_packet_is_no_cut() {
     own.set_references(vec!["a".to_owned(), "a".to_owned(), "b".to_owned()]);
     let said = |own: &SelfCheck| (own.own().references_reached, own.own().reference_networks);
     assert_eq!(said(&own), (0, 0));
-    assert!(own.own().self_doubt, "not asked yet");
+    assert!(own.own().self_doubt, "no results yet");
     (0..3).for_each(|i| _ = own.reference(i, true));
     assert_eq!(said(&own), (3, 2));
     assert!(!own.own().self_doubt);
@@ -180,7 +180,7 @@ fn references_count_by_network_and_one_lost_packet_is_no_cut() {
     own.reference(2, false);
     assert_eq!(said(&own), (2, 1));
     own.reference(9, true);
-    // One lost packet is none at the start either, and no reach: until it is tried again nobody knows.
+    // At startup one lost packet leaves the reference unknown until the next attempt.
     own.set_references(vec!["a".to_owned()]);
     own.reference(0, false);
     assert_eq!((said(&own), own.own().self_doubt), ((0, 0), true));

@@ -1,4 +1,4 @@
-//! Lists at the border, from both sides.
+//! Building and validating target lists.
 
 use crate::probe::{Assignment, List, handout, peers_left_out};
 use tidegate_domain::{
@@ -45,7 +45,7 @@ fn bad_lists_are_refused_whole() {
     for host in ["", "a b", "a\r\nx: y"] {
         let mut list = wire();
         host.clone_into(&mut list.targets[0].host);
-        assert!(List::try_from(&list).unwrap_err().to_string().contains("a host"), "{host:?}");
+        assert!(List::try_from(&list).unwrap_err().to_string().contains("the host"), "{host:?}");
     }
     assert!(
         refused(|l| l.references.push(v1::ReferenceHost { address: "[]:53".to_owned(), ..Default::default() }))
@@ -74,7 +74,7 @@ fn bad_lists_are_refused_whole() {
     assert!(user_path(|u| u.http = None).contains("without a path"));
     assert!(user_path(|u| u.http.as_mut().unwrap().path = "/a b".to_owned()).contains("path"));
     assert!(user_path(|u| u.interval_ms = 0).contains("interval"));
-    assert!(user_path(|u| u.header_value = "eu\r\nx: y".to_owned()).contains("header"), "nor by this way");
+    assert!(user_path(|u| u.header_value = "eu\r\nx: y".to_owned()).contains("header"), "no header can be injected through the value");
     assert!(user_path(|u| u.header_name = "host".to_owned()).contains("header"));
     assert!(user_path(|u| u.header_name = String::new()).contains("header"), "a value without a name");
 }

@@ -1,4 +1,4 @@
-//! The machine as a whole, in virtual time.
+//! The prober's state machine in virtual time.
 
 use super::world::{World, list, target};
 use crate::gossip::OwnReport;
@@ -48,7 +48,7 @@ fn probes_keep_their_schedule() {
         let at: Vec<u64> = starts.iter().filter(|(_, (target, _))| *target == of).map(|(at, _)| *at).collect();
         let first = 50 * of as u64;
         let wanted: Vec<u64> = (0..).map(|beat| first + 500 * beat).take_while(|at| *at <= 5_000).collect();
-        assert_eq!(at, wanted, "target {of}: on its beat, apart from the others");
+        assert_eq!(at, wanted, "target {of}: on schedule, offset from the others");
     }
 }
 
@@ -71,7 +71,7 @@ fn a_pause_voids_what_straddles_it_and_brings_doubt() {
     touchy.check.unhealthy_after = 1;
     let mut world = World::with(list(1, vec![touchy.clone(), target("other", 500)]));
     world.run(1_999);
-    // A probe that fails is in flight, and nobody is there to hear of it.
+    // A failing probe is in flight when the pause begins.
     world.answer = Box::new(|_| Some((Ended::Connect, 40)));
     world.run(6);
     world.answer = Box::new(|_| Some((Ended::Ok, 1)));
@@ -85,7 +85,7 @@ fn a_pause_voids_what_straddles_it_and_brings_doubt() {
     assert!(reports.iter().all(|(_, report)| report.states == [Ok; 2]), "the failure does not count");
     let (doubt, clear): (Vec<_>, Vec<_>) = reports.iter().partition(|(_, report)| report.own.self_doubt);
     assert!(doubt.len() >= 4 && doubt.iter().all(|(at, _)| *at < woken + 1_000), "two rounds of 500 ms");
-    assert_eq!(doubt[0].0, woken, "told at once");
+    assert_eq!(doubt[0].0, woken, "reported at once");
     assert!(clear.iter().all(|(at, _)| *at >= woken + 1_000));
     assert!(clear.first().is_some_and(|(at, _)| *at <= woken + 1_050), "and as soon as it ends");
 }
@@ -99,7 +99,7 @@ fn a_report_is_told_at_once_on_a_change_and_confirmed_four_times_a_second() {
     let steady = world.take_reports();
     assert!(steady.windows(2).all(|pair| pair[1].0 - pair[0].0 == 250));
     assert_eq!(steady.len(), 8);
-    // Two failures in a row of the target on the beat of 100 ms.
+    // The target scheduled at offset 100 ms fails twice in a row.
     world.answer = Box::new(|name| Some(if name == "e2" { (Ended::Status(503), 7) } else { (Ended::Ok, 1) }));
     world.run(1_000);
     let told = world.take_reports();
@@ -127,8 +127,8 @@ fn a_report_says_why_targets_fail() {
     let (_, last) = world.take_reports().pop().expect("a report");
     assert_eq!(last.states, [Ok, Failing, Failing, Failing, Failing, Slow]);
     let causes = [(1, Cause::Refused), (2, Cause::Status(503)), (3, Cause::NoAnswer), (4, Cause::NoConnection)];
-    assert_eq!(last.causes, causes, "what is slow has none, nor what is well");
-    // What answers again has no cause any more.
+    assert_eq!(last.causes, causes, "slow and healthy targets have no cause");
+    // The cause is cleared when a target recovers.
     world.answer = Box::new(|_| Some((Ended::Ok, 1)));
     world.run(20_000);
     assert!(world.take_reports().pop().is_some_and(|(_, report)| report.causes.is_empty()));
@@ -150,7 +150,7 @@ fn a_hundred_results_at_once_make_one_report() {
     for (_, (list, target)) in asked {
         world.feed(Event::Probed { list, target, asked: HEALTH, started, ended: Ended::Connect, took, opened: None });
     }
-    assert!(world.take_reports().is_empty(), "results alone tell nothing");
+    assert!(world.take_reports().is_empty(), "results alone produce no report");
     assert!(world.prober.next_deadline() <= Some(world.now()), "but a tick is wanted now");
     world.run(0);
     let told = world.take_reports();
@@ -175,9 +175,9 @@ fn a_list_that_changes_drops_old_results_and_keeps_what_stands_in_both() {
     world.feed(Event::List(list(2, vec![c, b, elsewhere])));
     world.run(0);
     let told = world.take_reports();
-    let report = &told.last().expect("told at once").1;
+    let report = &told.last().expect("reported at once").1;
     assert_eq!(report.revision_short, list(2, vec![]).revision.short());
-    assert_eq!(report.states, [Unseen, Ok, Unseen], "what is the same in both keeps its state");
+    assert_eq!(report.states, [Unseen, Ok, Unseen], "an unchanged target keeps its state");
     // The old list's result comes in now: index 0 means another target.
     let (started, took) = (world.now(), Duration::from_millis(1));
     for _ in 0..3 {
@@ -191,7 +191,7 @@ fn a_list_that_changes_drops_old_results_and_keeps_what_stands_in_both() {
             opened: None,
         });
     }
-    assert!(world.take(Some).is_empty(), "no word of it");
+    assert!(world.take(Some).is_empty(), "the stale result is ignored");
     world.run(400);
     assert_eq!(world.take_reports().last().expect("told").1.states, [Ok, Ok, Unseen], "a is as silent as before");
 }
@@ -235,7 +235,7 @@ fn a_target_across_the_world_is_not_accused_for_it() {
     world.run(10_000);
     let counted = world.take(Some);
     let too_far = counted.iter().filter(|(_, e)| *e == Effect::Skipped(HEALTH, Skip::TooFar)).count();
-    assert_eq!(too_far, 2, "the first probe of each of both");
+    assert_eq!(too_far, 2, "the first probe of each distant target");
     let states = |i: usize| {
         let of = |(at, effect): &(u64, Effect)| match effect {
             Effect::Counted { target, changed: Some(state), .. } if *target == i => Some((*at, *state)),
@@ -265,7 +265,7 @@ fn a_result_counts_once() {
     );
     world.feed(result(0));
     world.feed(result(7));
-    assert!(world.take(Some).is_empty(), "nobody asked for these");
+    assert!(world.take(Some).is_empty(), "results without a probe are ignored");
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn what_runs_at_once_is_bounded() {
     assert_eq!(probes + count(|effect| matches!(effect, Effect::Reference { .. })), RUNNING_MAX);
     let refused = count(|effect| *effect == Effect::Skipped(HEALTH, Skip::TooMany));
     assert_eq!(probes + refused, 2_995, "every start that was due, either way");
-    // Places come free again as results come in.
+    // Slots are released as results come in.
     world.answer = Box::new(|_| Some((Ended::Ok, 1)));
     world.run(2_000);
     world.take(Some);
@@ -307,7 +307,7 @@ fn names_are_looked_up_and_a_failed_answer_keeps_the_last_set() {
     world.take(Some);
     world.run(2_000);
     let used: Vec<IpAddr> = world.take(to).into_iter().map(|(_, ip)| ip).collect();
-    assert_eq!(used, [addresses[0], addresses[1], addresses[0], addresses[1]], "by turns");
+    assert_eq!(used, [addresses[0], addresses[1], addresses[0], addresses[1]], "round-robin");
     world.found = Vec::new();
     world.run(20_000);
     let told = world.take(Some);
@@ -339,7 +339,7 @@ fn a_question_that_cannot_be_put_says_nothing_of_the_target() {
     world.feed(Event::NotAsked { list: 1, target: 0, asked: HEALTH, why: Skip::BadName });
     assert_eq!(world.take(Some), [(0, Effect::Skipped(HEALTH, Skip::BadName))]);
     world.run(500);
-    assert_eq!(probes(&mut world, 0), [500], "its place is free");
+    assert_eq!(probes(&mut world, 0), [500], "its slot is released");
     world.feed(Event::NotAsked { list: 1, target: 0, asked: HEALTH, why: Skip::BadName });
     world.run(300);
     assert_eq!(world.take_reports().last().expect("told").1.states, [Unseen]);
@@ -350,7 +350,7 @@ fn of_a_target_that_cannot_be_asked_any_more_nothing_is_known() {
     let mut world = World::with(list(1, vec![target("e0", 500)]));
     world.run(1_200);
     assert_eq!(world.take_reports().last().expect("told").1.states, [Ok]);
-    // Without answers of the target's own, its place stays taken until the test gives it back.
+    // The target never answers, so its slot stays in use until the test releases it.
     world.answer = Box::new(|_| None);
     let mut states = Vec::new();
     for _ in 0..2 {
@@ -359,7 +359,7 @@ fn of_a_target_that_cannot_be_asked_any_more_nothing_is_known() {
         world.run(1);
         states.extend(world.take_reports().last().map(|(_, report)| report.states[0]));
     }
-    assert_eq!(states, [Ok, Unseen], "one that was not made says nothing, two leave nothing of the old word");
+    assert_eq!(states, [Ok, Unseen], "one skipped probe keeps the state; two reset it");
     world.answer = Box::new(|_| Some((Ended::Ok, 1)));
     world.run(1_000);
     assert_eq!(world.take_reports().last().expect("told").1.states, [Ok]);
@@ -373,15 +373,14 @@ fn references_are_tried_every_second_and_a_cut_is_told() {
     world.reached = false;
     world.run(1_900);
     let told = world.take_reports();
-    assert!(told.iter().all(|(_, report)| report.own.references_reached == 2), "one failure is no cut");
+    assert!(told.iter().all(|(_, report)| report.own.references_reached == 2), "one failure is not a loss of connectivity");
     world.run(1_000);
     let told = world.take_reports();
     let cut = told.iter().find(|(_, report)| report.own.references_reached < 2).expect("told");
     assert_eq!((cut.0, cut.1.own.references_reached, cut.1.own.reference_networks), (2_800, 0, 0));
 }
 
-/// Whoever comes back after a cut would accuse what is well, with a vote that counts again, until each target has answered
-/// often enough.
+/// Otherwise a vantage that regains connectivity would vote against healthy targets until each had recovered.
 #[test]
 fn what_was_seen_while_cut_off_is_forgotten() {
     for from_the_start in [false, true] {
@@ -407,11 +406,11 @@ fn what_was_seen_while_cut_off_is_forgotten() {
         world.answer = Box::new(|name| Some((if name == "e7" { Ended::Status(503) } else { Ended::Ok }, 1)));
         world.run(4_000);
         let told = world.take_reports();
-        // What was in flight since before tells nothing; of what is well nobody hears a bad word.
+        // Probes already in flight are discarded, and no healthy target is reported as bad.
         assert!(told.iter().all(|(_, r)| (0..10).all(|e| e == 7 || matches!(r.states[e], Ok | Unseen))), "{told:#?}");
         let (doubt, clear): (Vec<_>, Vec<_>) = told.iter().partition(|(_, r)| r.own.self_doubt);
         assert!(doubt.iter().all(|(at, _)| *at < again + 1_000), "two rounds");
-        let (at, first) = clear.first().expect("the doubt ends");
+        let (at, first) = clear.first().expect("self-doubt ends");
         assert!((again + 1_000..=again + 1_050).contains(at), "{at}");
         assert!((0..10).all(|e| first.states[e] == if e == 7 { Failing } else { Ok }), "{first:?}");
     }
@@ -427,7 +426,7 @@ fn references_that_are_away_alone_bring_no_doubt() {
     world.take_reports();
     world.run(4_000);
     let told = world.take_reports();
-    assert!(told.iter().any(|(_, r)| r.own.references_reached == 0), "there was a cut");
+    assert!(told.iter().any(|(_, r)| r.own.references_reached == 0), "connectivity was lost");
     assert!(told.iter().all(|(_, r)| r.states == [Ok; 10] && !r.own.self_doubt), "{told:#?}");
 }
 
@@ -454,7 +453,7 @@ fn without_a_list_nothing_is_done_and_a_tick_is_wanted_all_the_same() {
     assert!(world.told.is_empty(), "no pause either: the ticks that it wants are enough");
 }
 
-/// One step of a careless driver: results of any list and target, stale starts, long silences.
+/// One step of a misbehaving caller: results for any list and target, stale start times and long gaps.
 fn careless(step: (u8, u64, usize, u64), now: Mono) -> Event {
     let (kind, list, target, back) = step;
     let started = Mono(now.0.saturating_sub(back * 1_000_000));

@@ -1,4 +1,4 @@
-//! The user path beside the health check: what the two come to together, and that it changes nothing where it is not asked.
+//! How user-path probes combine with health checks.
 
 use super::world::{World, list, target};
 use crate::probe::{Asked, Effect, Ended, Skip, Target};
@@ -10,7 +10,7 @@ fn page(interval: u64, timeout: u64) -> Page {
     Page { path: "/ping".to_owned(), tls: false, host: None, header: None, interval, timeout }
 }
 
-/// Its health check every 500 ms, its user path every two seconds.
+/// A target with a health check every 500 ms and a user path every two seconds.
 fn asked(name: &str) -> Target {
     let mut target = target(name, 500);
     target.check.user_path = Some(page(2_000, 1_000));
@@ -22,7 +22,7 @@ fn starts(world: &mut World, of: Asked) -> Vec<u64> {
     world.take(start).into_iter().map(|(at, ())| at).collect()
 }
 
-/// The states that one target was reported in, each once.
+/// The sequence of distinct states reported for the first target.
 fn story(world: &mut World) -> Vec<TargetState> {
     let mut states: Vec<TargetState> = world.take_reports().into_iter().map(|(_, r)| r.states[0]).collect();
     states.dedup();
@@ -31,7 +31,7 @@ fn story(world: &mut World) -> Vec<TargetState> {
 
 type Answer = Option<(Ended, u64)>;
 
-/// What is said of a target after 20 s in which both paths answer so, all having been well for as long.
+/// The reported states over 20 s of each combination of answers, after 20 s of health.
 #[test]
 fn liveness_alone_decides_that_a_target_fails() {
     const WELL: Answer = Some((Ended::Ok, 2));
@@ -39,13 +39,13 @@ fn liveness_alone_decides_that_a_target_fails() {
     const HANGS: Answer = Some((Ended::Ok, 60_000));
     const LATE: Answer = Some((Ended::Ok, 200));
     let cases: [(&str, Answer, Answer, &[TargetState]); 10] = [
-        ("both well", WELL, WELL, &[Ok]),
-        ("the user path errs", WELL, ERRS, &[Ok, UserPath]),
+        ("both healthy", WELL, WELL, &[Ok]),
+        ("the user path returns errors", WELL, ERRS, &[Ok, UserPath]),
         ("the user path hangs", WELL, HANGS, &[Ok, UserPath]),
         ("the user path refuses", WELL, Some((Ended::Connect, 1)), &[Ok, UserPath]),
         ("the user path is slow", WELL, LATE, &[Ok, UserPath]),
-        ("the health path errs", ERRS, WELL, &[Ok, Failing]),
-        ("both err", ERRS, ERRS, &[Ok, Failing]),
+        ("the health path returns errors", ERRS, WELL, &[Ok, Failing]),
+        ("both return errors", ERRS, ERRS, &[Ok, Failing]),
         ("both hang", HANGS, HANGS, &[Ok, Failing]),
         ("the health path is slow", LATE, WELL, &[Ok, Slow]),
         ("both are slow", LATE, LATE, &[Ok, Slow]),
@@ -65,7 +65,7 @@ fn liveness_alone_decides_that_a_target_fails() {
     }
 }
 
-/// What died as a whole comes back as if it had no user path, unless that goes on failing.
+/// After a full outage the target returns to Ok, unless its user path keeps failing.
 #[test]
 fn an_outage_is_not_held_against_the_user_path() {
     for (still, expected) in [(false, &[Failing, Ok][..]), (true, &[Failing, Ok, UserPath])] {
@@ -90,7 +90,7 @@ fn it_is_asked_on_its_own_beat_and_told_by_its_own_streak() {
     world.told.clone_from(&told);
     assert_eq!(starts(&mut world, Asked::UserPath), [0, 2_000, 4_000, 6_000, 8_000], "and `b` has none");
     world.told = told;
-    assert_eq!(starts(&mut world, Asked::Health).len(), 33, "the health checks stand where they stood");
+    assert_eq!(starts(&mut world, Asked::Health).len(), 33, "the health checks keep their schedule");
     world.user_path = Box::new(|_| Some((Ended::Status(503), 5)));
     world.run(10_000);
     let reports = world.take_reports();
@@ -98,7 +98,7 @@ fn it_is_asked_on_its_own_beat_and_told_by_its_own_streak() {
     assert_eq!(gray.0, 12_005, "with its second failure, at once");
 }
 
-/// Decision 0071 and `Far places` hold for it too: the way there is not its fault.
+/// User-path timeouts allow for network distance too.
 #[test]
 fn a_user_path_across_the_world_is_not_accused_for_it() {
     let mut far = asked("far");
@@ -124,7 +124,7 @@ fn what_was_seen_of_it_while_cut_off_is_forgotten() {
     let mut world = World::with(list(1, vec![asked("a")]));
     world.run(10_000);
     world.reached = false;
-    // Its own network is in trouble, and the health probes come through by chance.
+    // The vantage's own network is impaired, and the health probes happen to get through.
     world.user_path = Box::new(|_| Some((Ended::Timeout, 900)));
     world.run(10_000);
     assert_eq!(story(&mut world).last(), Some(&UserPath));
@@ -133,7 +133,7 @@ fn what_was_seen_of_it_while_cut_off_is_forgotten() {
     world.run(1_100);
     let told = world.take_reports();
     let (_, back) = told.iter().find(|(_, r)| r.own.references_reached == 2).expect("reached again");
-    assert_eq!((back.states[0], back.own.self_doubt), (Ok, true), "its health was never in doubt");
+    assert_eq!((back.states[0], back.own.self_doubt), (Ok, true), "its health check never failed");
     world.run(20_000);
     assert_eq!(story(&mut world), [Ok]);
 }
@@ -147,7 +147,7 @@ fn a_list_that_adds_a_user_path_forgets_no_health() {
     world.feed(crate::probe::Event::List(list(2, vec![asked("a")])));
     world.run(0);
     assert_eq!(story(&mut world), [Failing]);
-    // Another header is another question: what was found of the old one is forgotten.
+    // A different header makes it a different check, so the old state is dropped.
     world.answer = Box::new(|_| Some((Ended::Ok, 2)));
     world.user_path = Box::new(|_| Some((Ended::Status(503), 2)));
     world.run(10_000);

@@ -1,4 +1,4 @@
-//! A prober in virtual time: targets that answer as they are told, and nobody but the test who moves the clock.
+//! Runs a prober in virtual time against scripted targets.
 
 use crate::gossip::OwnReport;
 use crate::probe::{Asked, Effect, Ended, Event, List, Prober, Reference, Target, Tuning};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Check, CheckKind, Millis, Mono, Revision};
 
-/// Where the clock starts: no moment of a world is zero.
+/// The start time, so that the clock is never zero.
 const START: Mono = Mono(1_000_000_000);
 
 pub(crate) fn target(endpoint: &str, interval: u64) -> Target {
@@ -39,7 +39,7 @@ pub(crate) fn list(revision: u8, targets: Vec<Target>) -> Arc<List> {
     })
 }
 
-/// How a target answers, by its name; none: it never does.
+/// A target's result and latency by name. `None` means it never answers.
 type Answer = Box<dyn Fn(&str) -> Option<(Ended, u64)>>;
 type Opens = Box<dyn Fn(&str) -> Option<u64>>;
 
@@ -49,21 +49,21 @@ pub(crate) struct World {
     coming: BTreeMap<(Mono, usize), Event>,
     count: usize,
     pub(crate) answer: Answer,
-    /// Likewise to what people ask.
+    /// The same for user-path probes.
     pub(crate) user_path: Answer,
-    /// After how many ms a connection opens, where that is told.
+    /// Milliseconds until a connection opens, if reported.
     pub(crate) opens: Opens,
     pub(crate) reached: bool,
-    /// What each look-up finds.
+    /// The result of every DNS lookup.
     pub(crate) found: Vec<IpAddr>,
-    /// And how long it takes, in ms.
+    /// Duration of a lookup in ms.
     pub(crate) looks_up: u64,
-    /// Milliseconds since the start, and what was asked for then.
+    /// Emitted effects with their time in milliseconds since the start.
     pub(crate) told: Vec<(u64, Effect)>,
 }
 
 impl World {
-    /// Everything answers well within a millisecond.
+    /// Creates a world in which every target is healthy.
     pub(crate) fn new() -> Self {
         Self {
             prober: Prober::new(Tuning::default()),
@@ -94,12 +94,12 @@ impl World {
         self.now
     }
 
-    /// Nobody drives the machine for so long.
+    /// Advances the clock without running the prober.
     pub(crate) fn freeze(&mut self, ms: u64) {
         self.now = self.now + Millis(ms);
     }
 
-    /// Drives it for so long, by its own deadlines.
+    /// Runs the prober for `ms`, following its deadlines.
     pub(crate) fn run(&mut self, ms: u64) {
         let until = self.now + Millis(ms);
         loop {
@@ -154,7 +154,7 @@ impl World {
         self.coming.insert((self.now + Millis(ms), self.count), event);
     }
 
-    /// Takes what was told so far, as far as `pick` wants it.
+    /// Drains the emitted effects and returns those that `pick` selects.
     pub(crate) fn take<T>(&mut self, pick: impl Fn(Effect) -> Option<T>) -> Vec<(u64, T)> {
         self.told.drain(..).filter_map(|(at, effect)| Some((at, pick(effect)?))).collect()
     }

@@ -1,41 +1,42 @@
-//! The gate between clients and PostgreSQL, with three doors.
+//! The gate between clients and PostgreSQL. It admits writers, replication and readers under different rules.
 //!
-//! INVARIANT: no reply reaches a writer unless the lease of its session's epoch still runs: counterexamples 10 and 11
-//! of `tests/model`.
+//! INVARIANT: no reply reaches a writer unless the lease of its session's epoch is still valid. See counterexamples 10
+//! and 11 in `tests/model`.
 
 use super::{Agent, Postgres};
 use std::fmt;
 use tidegate_domain::{Mono, Stamp};
 
-/// What a client comes for.
+/// The kind of access that a client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Door {
-    /// To write: open while the lease runs.
+    /// Writes. Open while the lease is valid.
     Writer,
-    /// To follow the log: open while PostgreSQL is primary of the newest epoch known here. It needs no lease, and stays open
-    /// during a switchover, so that standbys still get what was written when writers are cut.
+    /// WAL streaming. Open while PostgreSQL is primary of the latest epoch known here. It needs no lease and stays open
+    /// during a switchover, so that standbys still receive the last writes after writers are cut.
     Replication,
-    /// To read what may be old: open at a standby, which takes no writes. At a primary a reader could write, and is a writer.
+    /// Possibly stale reads. Open on a standby, which accepts no writes. On a primary a reader could write, so it is
+    /// treated as a writer.
     Reader,
 }
 
-/// A client that was let in. It belongs to one epoch.
+/// An admitted client connection. It belongs to one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Session {
-    /// Through which door.
+    /// The kind of access granted.
     pub door: Door,
-    /// Under which stamp.
+    /// The stamp under which it was admitted.
     pub stamp: Stamp,
 }
 
-/// Why a client was not let in. Nothing has happened; it may try again.
+/// The reason a client was not admitted. Nothing was changed, and it may retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Closed {
     /// This member is not primary.
     NotPrimary,
-    /// It is, and has no lease.
+    /// This member is primary, but has no lease.
     NoLease,
-    /// PostgreSQL does not run.
+    /// PostgreSQL is not running.
     NotRunning,
 }
 impl fmt::Display for Closed {
@@ -50,10 +51,10 @@ impl fmt::Display for Closed {
 impl std::error::Error for Closed {}
 
 impl Agent {
-    /// Lets a client in. The session says what it may do from now on, which is not always what it came for.
+    /// Admits a client. The session gives its effective access, which may differ from what it requested.
     ///
     /// # Errors
-    /// Says why the door is closed.
+    /// When the gate is closed for this kind of access.
     pub fn admit(&self, door: Door, now: Mono) -> Result<Session, Closed> {
         let stamp = match (door, self.postgres) {
             (_, Postgres::Stopped) => return Err(Closed::NotRunning),
@@ -69,8 +70,9 @@ impl Agent {
         Ok(Session { door, stamp })
     }
 
-    /// Whether anything may pass for `session`. To be asked before each forward, **and again after PostgreSQL's reply before it
-    /// is relayed**: whoever slept in between would acknowledge a write that its successor does not have.
+    /// Whether data may pass for `session`. Call this before each forward, **and again before relaying PostgreSQL's
+    /// reply**. A process that was suspended in between would otherwise acknowledge a write that its successor does not
+    /// have.
     #[must_use]
     pub fn passes(&self, session: &Session, now: Mono) -> bool {
         self.admit(session.door, now) == Ok(*session)

@@ -1,29 +1,29 @@
-//! The guard: a process of its own that stops PostgreSQL when the agent is silent.
+//! The watchdog: a separate process that stops PostgreSQL when the agent goes silent.
 //!
-//! It never talks to the store. When it dies PostgreSQL dies with it, which is the shell's part: PostgreSQL is its child.
+//! It never talks to the store. The I/O layer runs PostgreSQL as its child, so PostgreSQL dies if the watchdog does.
 
 use tidegate_domain::Mono;
 
-/// Until when PostgreSQL may run as primary.
+/// The deadline until which PostgreSQL may run as primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Guard {
     until: Option<Mono>,
 }
 impl Guard {
-    /// The agent's word, [`super::Effect::Guard`]. An older one that comes late shortens nothing.
+    /// Extends the deadline ([`super::Effect::Guard`]). An older extension that arrives late never shortens it.
     pub fn allow(&mut self, until: Mono) {
         self.until = self.until.max(Some(until));
     }
-    /// PostgreSQL was stopped, or runs as a standby.
+    /// Clears the deadline, because PostgreSQL was stopped or is running as a standby.
     pub fn rest(&mut self) {
         self.until = None;
     }
-    /// When to look again.
+    /// When to check again.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         self.until
     }
-    /// PostgreSQL must be stopped now, without asking anybody.
+    /// Whether PostgreSQL must be stopped now, unconditionally.
     #[must_use]
     pub fn must_stop(&self, now: Mono) -> bool {
         self.until.is_some_and(|until| until <= now)

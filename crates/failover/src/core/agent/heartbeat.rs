@@ -1,15 +1,16 @@
-//! The clock that dates heartbeats. Lag is the difference of two of its readings, so it must not step with the wall clock.
+//! The clock that timestamps heartbeats. Lag is the difference between two of its readings, so it must not jump with
+//! the wall clock.
 
 use tidegate_domain::{Mono, Wall};
 
-/// The time of day at a primary's first heartbeat, and from there on the time that has passed.
+/// The wall-clock time of a primary's first heartbeat, plus the monotonic time since then.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HeartbeatClock {
     first: Option<(Wall, Mono)>,
 }
 
 impl HeartbeatClock {
-    /// The date of a heartbeat that is written `now`. `wall` counts at the first call alone.
+    /// The timestamp of a heartbeat written `now`. `wall` is used only on the first call.
     pub fn read(&mut self, wall: Wall, now: Mono) -> Wall {
         let (wall, then) = *self.first.get_or_insert((wall, now));
         wall + now.since(then)

@@ -1,8 +1,9 @@
-//! The agent beside one PostgreSQL: its lease, its gate, and what it promises to others.
+//! The state machine of the agent next to one PostgreSQL: its lease, its gate, and its promises to other members.
 //!
-//! Owns when PostgreSQL may run as primary and when its clients are served. Refuses to decide who is primary: it obeys the store's
-//! record and the newest epoch. [`Agent::handle`] takes an event and a time of `CLOCK_BOOTTIME`, which goes on while the machine
-//! sleeps, and gives the effects for a shell. The numbers of rules are those of `docs/promotion.md`.
+//! It decides when PostgreSQL may run as primary and when clients are served. It does not choose the primary, but
+//! follows the store's record and the latest epoch. [`Agent::handle`] takes an event and a `CLOCK_BOOTTIME` reading,
+//! which advances during suspend, and returns effects for the I/O task. Rule numbers refer to
+//! `docs/concepts/database-failover.md`.
 
 mod gate;
 mod guard;
@@ -19,10 +20,10 @@ pub use words::{Call, Effect, Event, Senses, Word};
 use crate::core::{Claim, Standing, Times};
 use tidegate_domain::{MemberId, Members, Mono, Roster, Stamp, SyncMode, Wall};
 
-/// What runs beside the agent.
+/// The state of the agent's PostgreSQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Postgres {
-    /// Nothing.
+    /// Not running.
     Stopped,
     /// A standby.
     Standby,
@@ -30,70 +31,71 @@ pub enum Postgres {
     Primary(Stamp),
 }
 
-/// Leave to serve writers.
+/// Permission to serve writers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lease {
-    /// Under which stamp.
+    /// The stamp under which it was granted.
     pub stamp: Stamp,
-    /// It has ended then.
+    /// Expiry time.
     pub until: Mono,
 }
 
-/// A question to all members, and who said yes.
+/// One round of confirmation requests to all members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round {
-    /// Before the first copy was sent: from here each confirmation counts.
+    /// The time just before the first request was sent. Every confirmation counts from then.
     pub sent: Mono,
-    /// Who confirmed.
+    /// The members that have confirmed.
     pub confirmed: Members,
 }
 
-/// What one agent is set to.
+/// An agent's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Settings {
-    /// Which member it stands beside.
+    /// The agent's own member.
     pub me: MemberId,
-    /// As all agents and drivers of the database have them.
+    /// Must be the same for all agents and coordinators of the database.
     pub times: Times,
-    /// For how many of which standbys a write waits, when this member is primary.
+    /// The synchronous replication mode to use when this member is primary.
     pub sync: SyncMode,
 }
 
-/// The machine. Only [`Agent::handle`] writes its fields; they are open to be shown and to be checked.
+/// The agent's state machine. Only [`Agent::handle`] writes its fields; they are public for display and for checking.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Agent {
-    /// What it is set to.
     pub settings: Settings,
-    /// The newest stamp that it has seen. The only thing that it keeps on disk.
+    /// The latest stamp that it has seen. This is the only state that it persists.
     pub seen: Stamp,
-    /// Until then it becomes nobody's primary.
+    /// It has promised not to become primary before this time.
     pub promised: Mono,
-    /// What runs here.
     pub postgres: Postgres,
-    /// The newest stamp under which it was a primary here, as far as this run knows: a reader that was let in before could have
-    /// written since.
+    /// The latest stamp under which this member was primary since the agent started. A reader admitted before then
+    /// could since have written.
     pub led: Stamp,
-    /// Its leave to serve writers.
+    /// Its permission to serve writers.
     pub lease: Option<Lease>,
-    /// Its epoch is over and its writers are cut; PostgreSQL sends the rest of its log, and ends.
+    /// Its epoch has ended and its writers are cut. PostgreSQL is sending the rest of its WAL before it exits.
     pub hands_over: bool,
-    /// Who belongs to the database, as the record last said.
+    /// The membership from the last record.
     pub roster: Roster,
-    /// Whose confirmations it needs when the store is away: all who may follow it by the record, or by a claim under way.
+    /// The members whose confirmations it needs while the store is unreachable: all that could succeed it according to
+    /// the record or to a pending claim.
     pub counts: Members,
-    /// Writes may have been acknowledged that too few standbys hold: it claims no synchronous mode.
+    /// Writes may have been acknowledged that too few standbys have, so it claims no synchronous mode.
     pub unsynced: bool,
-    /// When its newest claim was sent.
+    /// When its latest claim was sent.
     pub claimed: Mono,
-    /// The question under way.
+    /// The current confirmation round.
     pub round: Option<Round>,
-    /// The newest sign of life of a primary that called, by its own clock: it says nothing of a primary of another stamp.
+    /// When a primary that requested a confirmation was last alive, by that primary's clock. It applies only to the
+    /// given stamp.
     pub alive: Option<(Stamp, Wall)>,
 }
 
 impl Agent {
-    /// An agent that has just started, with what its disk says and what runs here. It may have promised something before, so it
-    /// holds still for as long as a promise lasts; a primary that runs is stopped, since nobody knows under which lease (rule 11).
+    /// Starts an agent from its persisted stamp and the current state of PostgreSQL. It may have made a promise before
+    /// the restart, so it waits for the length of one. A running primary is stopped, because its lease is unknown (rule
+    /// 11).
     #[must_use]
     pub fn start(settings: Settings, seen: Stamp, postgres: Postgres, now: Mono) -> (Self, Vec<Effect>) {
         let me = Members::only(settings.me);
@@ -120,7 +122,7 @@ impl Agent {
         (agent, effects)
     }
 
-    /// Takes what happened and says what to do.
+    /// Handles an event and returns the effects to run.
     pub fn handle(&mut self, event: Event, now: Mono) -> Vec<Effect> {
         let mut out = Vec::new();
         match event {
@@ -131,7 +133,7 @@ impl Agent {
             Event::Recorded(standing) => self.recorded(standing, now, &mut out),
             Event::Seal(stamp) if stamp.follows(self.seen) => self.learn(stamp, &mut out),
             Event::HandOver(stamp) if stamp.follows(self.seen) => self.hand_over(stamp, &mut out),
-            // whoever is behind hears of it by the answer
+            // A sender with an older stamp learns that from the response.
             Event::Seal(_) | Event::HandOver(_) => {}
             Event::Promote(stamp) => self.promote(stamp, now, &mut out),
             Event::Called(call) => self.called(call, now, &mut out),
@@ -143,21 +145,21 @@ impl Agent {
                 out.push(Effect::Read);
             }
         }
-        // Looked at last: the event may have been a renewal that came at the last moment.
+        // Checked last, because the event may have been a last-moment renewal.
         if self.lease.is_some_and(|lease| lease.until <= now) {
             self.stop(&mut out);
         }
         out
     }
 
-    /// When [`Event::Tick`] is due though nothing else happens.
+    /// When [`Event::Tick`] is next due, if no other event occurs.
     #[must_use]
     pub fn deadline(&self, now: Mono) -> Option<Mono> {
         let waits = self.postgres == Postgres::Stopped && self.promised > now;
         self.lease.map(|lease| lease.until).or(waits.then_some(self.promised))
     }
 
-    /// What it says of itself to a driver.
+    /// Its status, as reported to a coordinator.
     #[must_use]
     pub fn word(&self, now: Mono) -> Word {
         Word {
@@ -169,8 +171,8 @@ impl Agent {
         }
     }
 
-    /// For whom PostgreSQL is to wait: who the record says may follow. Those that are to leave are left out first, and stay
-    /// if there would be too few without them.
+    /// The standbys that PostgreSQL must wait for: those that could succeed it according to the record. Leaving members
+    /// are excluded, unless too few would remain.
     #[must_use]
     pub fn waits_for(&self) -> Members {
         let all = self.standbys(self.roster.acknowledged);
@@ -182,7 +184,7 @@ impl Agent {
         self.settings.sync.of.both(of).but(Members::only(self.settings.me))
     }
 
-    /// Renews the lease, and asks the members when the store seems to be away.
+    /// Renews the lease, and requests confirmations from the members if the store seems unreachable.
     fn beat(&mut self, senses: &Senses, now: Mono, out: &mut Vec<Effect>) {
         let Postgres::Primary(stamp) = self.postgres else { return };
         if stamp != self.seen || self.promised > now {
@@ -190,31 +192,33 @@ impl Agent {
         }
         let times = self.settings.times;
         if self.lease.is_none() {
-            // no writer comes in yet, and the guard sees that the agent lives
+            // No writer is admitted yet, so just show the watchdog that the agent is alive.
             out.push(Effect::Guard(now + times.lease));
         }
         let held = senses.caught_up.both(self.waits_for()).len() >= u32::from(self.settings.sync.quorum);
         self.unsynced = senses.overridden || (self.unsynced && !held);
-        // Two claims of one moment could not be told apart by their answers.
+        // The responses to two claims with the same timestamp could not be told apart.
         if self.claimed < now {
             let claim = self.claim(stamp, senses);
-            // from here on the store may name them as candidates
+            // From now on, the store may name these members as candidates.
             self.counts = self.counts.and(claim.counts);
             self.claimed = now;
             out.push(Effect::Claim { claim, sent: now });
         }
-        // A renewal is answered long before a quarter of the lease is over, or the store is away.
+        // A reachable store answers a renewal long before a quarter of the lease has passed.
         let late = |lease: &Lease| lease.until.since(now).0 * 4 <= times.lease.0 * 3;
         if self.lease.as_ref().is_some_and(late) {
             self.call(stamp, senses, now, out);
         }
     }
 
-    /// Whom it counts from now on: those before, those that have caught up, and not those that left (rule 22).
+    /// Builds a claim that acknowledges the previous members and those that have caught up, except those that have left
+    /// (rule 22).
     fn claim(&self, stamp: Stamp, senses: &Senses) -> Claim {
         let Roster { members, acknowledged, leaving } = self.roster;
         let rest = self.waits_for();
-        // PostgreSQL has stopped waiting for them, and those that stay hold all that was written until then
+        // Leaving members may go once PostgreSQL has stopped waiting for them, and the remaining ones have everything
+        // written until then.
         let may_go = senses.waits_for == rest && rest.both(leaving).is_empty() && rest.within(senses.caught_up);
         let before = if may_go { acknowledged.but(leaving) } else { acknowledged };
         let joined = senses.caught_up.both(members).but(leaving);
@@ -224,7 +228,8 @@ impl Agent {
         Claim { stamp, member: self.settings.me, counts, sync, sample: senses.sample }
     }
 
-    /// Asks everybody who could follow it. A round lasts for half a lease; a copy that was lost is sent again with its first time.
+    /// Requests confirmations from every member that could succeed it. A round lasts half a lease, and a lost request
+    /// is resent with its original time.
     fn call(&mut self, stamp: Stamp, senses: &Senses, now: Mono, out: &mut Vec<Effect>) {
         let half = tidegate_domain::Millis(self.settings.times.lease.0 / 2);
         let fresh = Round { sent: now, confirmed: Members::only(self.settings.me) };
@@ -239,7 +244,7 @@ impl Agent {
         }
     }
 
-    /// The store's leave: it alone opens the gate (rule 3).
+    /// Handles a lease granted by the store. Only this opens the gate (rule 3).
     fn renewed(&mut self, sent: Mono, standing: Standing, now: Mono, out: &mut Vec<Effect>) {
         let Standing { stamp, primary, roster, handover: _, quorum: _ } = standing;
         let until = sent + self.settings.times.lease;
@@ -247,7 +252,7 @@ impl Agent {
         if !mine || self.promised > now || until <= now {
             return;
         }
-        // The answer to an older claim does not know what a newer one has told the store.
+        // The response to an older claim does not reflect what a newer one has written to the store.
         if sent == self.claimed {
             self.counts = roster.acknowledged;
         }
@@ -259,7 +264,8 @@ impl Agent {
         self.extend(Lease { stamp, until }, out);
     }
 
-    /// All members hold still: an open gate stays open. A closed one is never opened by this (rule 7).
+    /// Handles a confirmation. Once all members have promised to wait, an open gate stays open. This never opens a
+    /// closed gate (rule 7).
     fn confirmed(&mut self, from: MemberId, stamp: Stamp, sent: Mono, now: Mono, out: &mut Vec<Effect>) {
         let Some(mut round) = self.round.filter(|r| r.sent == sent) else { return };
         if self.postgres != Postgres::Primary(stamp) {
@@ -286,7 +292,7 @@ impl Agent {
         }
     }
 
-    /// Another primary asks (rules 9 and 10).
+    /// Handles a confirmation request from another primary (rules 9 and 10).
     fn called(&mut self, call: Call, now: Mono, out: &mut Vec<Effect>) {
         let newer = matches!(self.postgres, Postgres::Primary(mine) if mine.follows(call.stamp));
         if newer || !call.stamp.follows(self.seen) {
@@ -298,7 +304,7 @@ impl Agent {
         out.push(Effect::Confirm(call));
     }
 
-    /// Becomes primary, unless it has seen something newer or holds still for somebody (rule 19).
+    /// Becomes primary, unless it has seen a newer stamp or has an outstanding promise (rule 19).
     fn promote(&mut self, stamp: Stamp, now: Mono, out: &mut Vec<Effect>) {
         if !stamp.follows(self.seen) || self.promised > now {
             return;
@@ -307,14 +313,15 @@ impl Agent {
         if self.postgres == Postgres::Standby {
             (self.postgres, self.led) = (Postgres::Primary(stamp), stamp);
             self.count_nobody();
-            // nobody follows it yet, and what it inherited names the old primary's standbys
+            // No standby replicates from it yet, and the inherited setting names the old primary's standbys.
             out.push(Effect::WaitFor(SyncMode { of: Members::NONE, ..self.settings.sync }));
             out.push(Effect::Guard(now + self.settings.times.lease));
             out.push(Effect::Promote);
         }
     }
 
-    /// Starts what is stopped: as primary only if the record says so and nobody was promised otherwise (rule 13).
+    /// Handles a record. Starts a stopped PostgreSQL, as primary only if the record says so and there is no outstanding
+    /// promise (rule 13).
     fn recorded(&mut self, standing: Standing, now: Mono, out: &mut Vec<Effect>) {
         let Standing { stamp, primary, roster, handover, quorum } = standing;
         if !stamp.follows(self.seen) {
@@ -330,13 +337,13 @@ impl Agent {
             return;
         }
         if primary != Some(self.settings.me) {
-            // A candidate that crashed comes back as a standby too: the driver tells it again.
+            // A candidate that crashed also comes back as a standby, and the coordinator promotes it again.
             self.postgres = Postgres::Standby;
             out.push(Effect::StartStandby);
         } else if self.promised <= now {
             (self.postgres, self.led) = (Postgres::Primary(stamp), stamp);
             (self.roster, self.counts) = (roster, roster.acknowledged);
-            // What was acknowledged before this start may have waited for fewer.
+            // Writes acknowledged before this start may have waited for fewer standbys.
             self.unsynced |= quorum < self.settings.sync.quorum;
             out.push(Effect::WaitFor(SyncMode { of: self.waits_for(), ..self.settings.sync }));
             out.push(Effect::Guard(now + self.settings.times.lease));
@@ -344,7 +351,7 @@ impl Agent {
         }
     }
 
-    /// A seal that lets a serving primary end in order. Writers are cut as soon as by any other.
+    /// A seal that lets a serving primary shut down cleanly. Writers are cut just as early as with any other seal.
     fn hand_over(&mut self, stamp: Stamp, out: &mut Vec<Effect>) {
         if stamp != self.seen && self.lease.is_some() {
             (self.seen, self.hands_over) = (stamp, true);
@@ -356,7 +363,7 @@ impl Agent {
         }
     }
 
-    /// A stamp that is in force somewhere. Whoever serves under an older one stops.
+    /// Adopts a stamp that is current somewhere, and stops a primary that serves under an older one.
     fn learn(&mut self, stamp: Stamp, out: &mut Vec<Effect>) {
         if stamp != self.seen {
             self.seen = stamp;
@@ -367,7 +374,7 @@ impl Agent {
         }
     }
 
-    /// Who counts is learnt from the record before the gate opens again.
+    /// Resets the membership, which is learned from the record again before the gate reopens.
     fn count_nobody(&mut self) {
         self.counts = Members::only(self.settings.me);
         self.roster = Roster { members: self.counts, acknowledged: self.counts, leaving: Members::NONE };

@@ -1,4 +1,4 @@
-//! The agent by itself: every rule of its own, event by event.
+//! Unit tests of the agent's rules, event by event.
 
 use super::*;
 use tidegate_domain::{Epoch, Incarnation, Millis, Sample};
@@ -28,13 +28,13 @@ fn standing(epoch: u64) -> Standing {
 fn settings() -> Settings {
     Settings { me: ME, times: Times::DEFAULT, sync: SyncMode { quorum: 1, of: set(&[ME, B, C]) } }
 }
-/// A standby that has seen epoch 5 and owes nobody anything.
+/// A standby that has seen epoch 5 and has no outstanding promise.
 fn standby() -> Agent {
     let (mut agent, _) = Agent::start(settings(), stamp(5), Postgres::Standby, Mono(0));
     agent.promised = Mono(0);
     agent
 }
-/// A primary whose lease of epoch 5 began at the start.
+/// A primary whose lease of epoch 5 began at `START`.
 fn primary() -> Agent {
     let mut agent = standby();
     agent.postgres = Postgres::Stopped;
@@ -100,7 +100,7 @@ fn a_reply_of_an_older_epoch_is_not_relayed() {
     beat(&mut agent, 50);
     agent.handle(Event::Renewed { sent: at(50), standing: standing(7) }, at(60));
     assert!(agent.admit(Door::Writer, at(70)).is_ok());
-    assert!(!agent.passes(&session, at(70)), "it has the lease again, and the session has not");
+    assert!(!agent.passes(&session, at(70)), "the agent has a new lease, but the session belongs to the old one");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn the_doors_open_for_different_things() {
     assert_eq!(doors(&stopped, 10), [Some(Closed::NotRunning); 3]);
     let mut old = primary();
     old.seen = stamp(6);
-    assert_eq!(old.admit(Door::Replication, at(10)), Err(Closed::NotPrimary), "nobody follows an old epoch");
+    assert_eq!(old.admit(Door::Replication, at(10)), Err(Closed::NotPrimary), "replication is closed under an old epoch");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_reader_that_could_write_needs_a_lease() {
     agent.handle(Event::Seal(stamp(6)), at(0));
     assert!(agent.passes(&before, at(0)), "a new epoch elsewhere cuts no reader");
     agent.handle(Event::Promote(stamp(7)), at(0));
-    assert!(!agent.passes(&before, at(0)), "it was let in at a standby, and could write now");
+    assert!(!agent.passes(&before, at(0)), "it was admitted on a standby, and could write now");
     assert_eq!(agent.admit(Door::Reader, at(0)), Err(Closed::NoLease));
     agent.handle(Event::Stopped, at(10));
     agent.handle(Event::Recorded(Standing { primary: Some(B), ..standing(7) }), at(20));
@@ -218,14 +218,14 @@ fn what_is_stopped_starts_as_primary_only_if_the_record_names_it() {
 #[test]
 fn while_the_store_is_away_every_member_must_confirm() {
     let mut agent = primary();
-    assert_eq!(calls(&beat(&mut agent, 500)), None, "the store has just answered");
+    assert_eq!(calls(&beat(&mut agent, 500)), None, "the store has just responded");
     let (call, to) = calls(&beat(&mut agent, 1500)).unwrap();
     assert_eq!((call.sent, to), (at(1500), set(&[B, C])));
     let yes = |from| Event::Confirmed { from, stamp: call.stamp, sent: call.sent };
     agent.handle(yes(B), at(1600));
     assert_eq!(agent.lease.unwrap().until, at(LEASE.0));
     let (again, to) = calls(&beat(&mut agent, 2000)).unwrap();
-    assert_eq!((again.sent, to), (at(1500), set(&[C])), "a copy keeps the first time");
+    assert_eq!((again.sent, to), (at(1500), set(&[C])), "a resent request keeps its original time");
     agent.handle(yes(C), at(2100));
     assert_eq!(agent.lease.unwrap().until, at(1500 + LEASE.0));
 }
@@ -237,7 +237,7 @@ fn confirmations_open_no_gate() {
     for from in [B, C] {
         agent.handle(Event::Confirmed { from, stamp: call.stamp, sent: call.sent }, at(LEASE.0));
     }
-    assert_eq!(agent.lease, None, "they came when it had ended");
+    assert_eq!(agent.lease, None, "they arrived after the lease expired");
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn who_joins_counts_from_the_claim_on() {
     let effects = agent.handle(Event::Beat(senses), at(500));
     assert_eq!(claims(&effects), Some(set(&[ME, B, C])));
     assert_eq!((agent.counts, agent.waits_for()), (set(&[ME, B, C]), set(&[B])), "the store may have it already");
-    // an answer to an older claim does not make it forget
+    // A response to an older claim does not undo that.
     agent.handle(Event::Renewed { sent: at(400), standing: Standing { roster: two, ..standing(5) } }, at(510));
     assert_eq!(agent.counts, set(&[ME, B, C]));
     let effects = agent.handle(Event::Renewed { sent: at(500), standing: standing(5) }, at(520));
@@ -267,9 +267,9 @@ fn who_leaves_goes_when_the_others_hold_everything() {
         claims(&agent.handle(Event::Beat(Senses { waits_for, caught_up, sample: None, overridden: false }), at(ms)))
     };
     assert_eq!(counts(set(&[B, C]), set(&[B]), 600), Some(set(&[ME, B, C])), "PostgreSQL still waits for it");
-    assert_eq!(counts(set(&[B]), set(&[]), 700), Some(set(&[ME, B, C])), "B lacks something");
+    assert_eq!(counts(set(&[B]), set(&[]), 700), Some(set(&[ME, B, C])), "B has not caught up");
     assert_eq!(counts(set(&[B]), set(&[B]), 800), Some(set(&[ME, B])));
-    assert_eq!(agent.counts, set(&[ME, B, C]), "until the store has taken it");
+    assert_eq!(agent.counts, set(&[ME, B, C]), "until the store has accepted the claim");
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn a_candidate_that_crashed_comes_back_as_a_standby() {
 #[test]
 fn the_guard_stops_what_the_agent_no_longer_speaks_for() {
     let mut guard = Guard::default();
-    assert!(!guard.must_stop(at(0)), "a standby needs no leave");
+    assert!(!guard.must_stop(at(0)), "a standby has no deadline");
     guard.allow(at(100));
     guard.allow(at(50));
     assert_eq!(guard.deadline(), Some(at(100)));
@@ -318,7 +318,7 @@ fn a_handover_cuts_writers_and_goes_on_sending_the_log() {
         let mut agent = primary();
         let [writer, standby] = [Door::Writer, Door::Replication].map(|door| agent.admit(door, at(10)).unwrap());
         assert_eq!(agent.handle(event, at(20)), [Effect::Keep(stamp(6)), Effect::Cut, Effect::ShutDown]);
-        assert_eq!(agent.handle(event, at(30)), [], "an order may come twice");
+        assert_eq!(agent.handle(event, at(30)), [], "a command may arrive twice");
         agent.handle(Event::Renewed { sent: at(15), standing: standing(5) }, at(30));
         assert!(!agent.passes(&writer, at(30)) && agent.passes(&standby, at(30)));
         assert!(agent.word(at(30)).primary, "no stop is confirmed yet");

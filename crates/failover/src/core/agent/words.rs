@@ -1,126 +1,129 @@
-//! What goes into an agent and what comes out.
+//! The agent's input events and output effects.
 
 use crate::core::{Answer, Claim, Replica, Runs, Standing};
 use tidegate_domain::{MemberId, Members, Mono, Sample, Stamp, SyncMode, Wall};
 
-/// A primary's question to its members while the store is away: do you hold still for me?
+/// A primary's request, while the store is unreachable, that a member promise not to become primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Call {
-    /// Who asks.
+    /// The requesting primary.
     pub from: MemberId,
-    /// Under which stamp it serves.
+    /// The stamp under which it serves.
     pub stamp: Stamp,
-    /// By the asker's clock, before the first copy was sent. It comes back in the answer, and nobody else reads it.
+    /// The time just before the first copy was sent, by the requester's clock. It is echoed in the response, and only
+    /// the requester interprets it.
     pub sent: Mono,
-    /// The time of its newest heartbeat: a sign of life for whoever judges a lag later.
+    /// The time of its latest heartbeat. A later lag check uses it as a sign of life.
     pub alive: Option<Wall>,
 }
 
-/// What a PostgreSQL that accepts writes says of itself.
+/// The status of a PostgreSQL that accepts writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Senses {
-    /// How far it is.
+    /// Its WAL position.
     pub sample: Option<Sample>,
-    /// For whom it waited when this was read.
+    /// The standbys that it was waiting for at the time of reading.
     pub waits_for: Members,
-    /// The standbys that stream from it and hold all that it had flushed when this was read.
+    /// The streaming standbys that had all of its flushed WAL at the time of reading.
     pub caught_up: Members,
-    /// Its settings in force let commits wait for fewer standbys than the database's file says.
+    /// Its effective settings make commits wait for fewer standbys than the database's configuration file specifies.
     pub overridden: bool,
 }
 
-/// What an agent reacts to.
+/// An input to the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     /// A deadline may have passed: [`super::Agent::deadline`].
     Tick,
-    /// Every half second while PostgreSQL accepts writes.
+    /// Sent every half second while PostgreSQL accepts writes.
     Beat(Senses),
-    /// The store took the claim that was sent then.
+    /// The store accepted the claim that was sent at `sent`.
     Renewed {
         /// As in [`Effect::Claim`].
         sent: Mono,
-        /// What the new record says.
+        /// The new record.
         standing: Standing,
     },
     /// The record was read: after [`Effect::Read`], or because it changed.
     Recorded(Standing),
-    /// A driver says that this stamp is in force. The answer is [`super::Agent::word`], once the effects have run.
+    /// A coordinator announces the current stamp. Respond with [`super::Agent::word`] once the effects have run.
     Seal(Stamp),
-    /// The same in a switchover: a primary that serves sends its whole log before it stops.
+    /// Like `Seal`, for a switchover: a serving primary sends all of its WAL before it stops.
     HandOver(Stamp),
-    /// A driver tells this member to become primary.
+    /// A coordinator instructs this member to become primary.
     Promote(Stamp),
-    /// A primary asks.
+    /// A primary requests a confirmation.
     Called(Call),
-    /// A member said yes to the call that was sent then.
+    /// A member confirmed the request that was sent at `sent`.
     Confirmed {
-        /// Who.
         from: MemberId,
         /// As in its [`Call`].
         stamp: Stamp,
         /// As in its [`Call`].
         sent: Mono,
     },
-    /// No PostgreSQL runs here any more.
+    /// PostgreSQL has stopped.
     Stopped,
 }
 
-/// What the shell does, in this order. What fails is tried again at the next event; nothing after a failed [`Effect::Keep`] is done.
+/// An action for the I/O task. Effects run in order. A failed one is retried at the next event, and nothing after a
+/// failed [`Effect::Keep`] may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Write the stamp to disk, and have it there before going on.
+    /// Write the stamp to disk, and make it durable before continuing.
     Keep(Stamp),
     /// Close the writers' sessions, and drop the replies that were held for them.
     Cut,
-    /// Stop PostgreSQL at once (`immediate`), then say [`Event::Stopped`].
+    /// Stop PostgreSQL at once (`immediate`), then send [`Event::Stopped`].
     Stop,
-    /// Let PostgreSQL send its standbys all that it has and end (`fast`), then say [`Event::Stopped`]. The guard's deadline stands.
+    /// Let PostgreSQL send all of its WAL to its standbys and exit (`fast`), then send [`Event::Stopped`]. The
+    /// watchdog's deadline still applies.
     ShutDown,
-    /// Read the store's record, then say [`Event::Recorded`].
+    /// Read the store's record, then send [`Event::Recorded`].
     Read,
-    /// Start PostgreSQL as a standby of whoever is primary.
+    /// Start PostgreSQL as a standby of the current primary.
     StartStandby,
-    /// Start PostgreSQL as the primary that it was.
+    /// Restart PostgreSQL as primary.
     StartPrimary,
-    /// `pg_promote()`, if it is still in recovery. The new timeline needs a number that no other member ever took: PostgreSQL takes
-    /// the next one that it knows of, so that two candidates of one failover would both call different histories by one number.
+    /// Call `pg_promote()` if it is still in recovery. The new timeline needs a number that no other member has used.
+    /// By default PostgreSQL takes the next one that it knows of, so two candidates in one failover would give
+    /// different histories the same number.
     Promote,
-    /// Have PostgreSQL wait for these. With a quorum and nobody in it, writes wait until there is somebody: the shell names a
-    /// standby that does not exist, since an empty `synchronous_standby_names` would wait for nobody.
+    /// Make PostgreSQL wait for these standbys. With a quorum but no standbys, writes must block, so the I/O task names
+    /// a nonexistent standby; an empty `synchronous_standby_names` would not wait at all.
     WaitFor(SyncMode),
-    /// Tell the guard that PostgreSQL may run as primary until then.
+    /// Allow PostgreSQL to run as primary until this time, by extending the watchdog's deadline.
     Guard(Mono),
-    /// Renew the lease: the record by `kernel::promote::renew`, kept by compare-and-set, then [`Event::Renewed`].
+    /// Renew the lease: compute the record with `kernel::promote::renew`, store it by compare-and-set, then send
+    /// [`Event::Renewed`].
     Claim {
-        /// What is claimed.
         claim: Claim,
-        /// From when the lease will run.
+        /// The time from which the lease will run.
         sent: Mono,
     },
-    /// Send the call to these members.
+    /// Send the confirmation request to these members.
     Call(Call, Members),
-    /// Say yes to this call.
+    /// Confirm this request.
     Confirm(Call),
 }
 
-/// What an agent says of itself to a driver.
+/// The status that an agent reports to a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Word {
-    /// The newest stamp that it has seen.
+    /// The latest stamp that it has seen.
     pub seen: Stamp,
-    /// It must hold still for now.
+    /// It has an outstanding promise not to become primary.
     pub promised: bool,
     /// It holds a lease.
     pub leased: bool,
-    /// Its PostgreSQL takes writes, or is about to.
+    /// Its PostgreSQL accepts writes, or is about to.
     pub primary: bool,
-    /// The newest sign of life of a primary that called it.
+    /// When a primary that requested a confirmation from it was last alive.
     pub alive: Option<Wall>,
 }
 impl Word {
-    /// The answer as the kernel judges it. `asked` and `heard` are by the driver's clock. `replica` is how far the standby is, read
-    /// after this word was given.
+    /// Converts this report to the form that the planner evaluates. `asked` and `heard` are by the coordinator's clock.
+    /// `replica` is the standby's status, which must be read after this report was made.
     #[must_use]
     pub fn answer(self, asked: Mono, heard: Mono, replica: Option<Replica>) -> Answer {
         let runs = match replica {

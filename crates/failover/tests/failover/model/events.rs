@@ -1,4 +1,4 @@
-//! What can happen, and what it does: each event hands a fact to a machine that ships and carries out what that machine wants.
+//! The model's events. Each one feeds an input to a production state machine and applies the effects that it returns.
 
 use crate::model::lies::Lie;
 use crate::model::search::Model;
@@ -12,37 +12,37 @@ use tidegate_failover::core::{
     self as promote, Answer, Facts, MemberFacts, Proxies, Question, Runs, Standing, Times, Watch, Wish,
 };
 
-/// One event. Numbers are nodes, drivers and writes.
+/// One event. Its numbers are indexes of nodes, coordinators or writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Happens {
     Tick,
-    /// An agent looks at its clock.
+    /// An agent checks its clock.
     Looks(u8),
-    /// A primary's renewal reaches the store, and the answer is under way.
+    /// A primary's renewal reaches the store, and the response is in flight.
     Claims(u8),
-    /// It comes.
+    /// The renewal response arrives.
     Renewed(u8),
-    /// A primary's call reaches a member, and the answer is under way.
+    /// A primary's confirmation request reaches a member, and the response is in flight.
     Calls(u8, u8),
-    /// It comes.
+    /// The confirmation arrives.
     Confirmed(u8, u8),
     /// An agent reads the record.
     Reads(u8),
-    /// A driver finds the primary, or the candidate, down.
+    /// A coordinator finds the primary or the candidate down.
     Suspects(u8),
-    /// A person asks for a switchover to this member.
+    /// An operator requests a switchover to this member.
     Asks(u8),
-    /// A primary that hands over ends, with its log sent or not.
+    /// A primary that is handing over exits, whether or not it has sent its WAL.
     Ends(u8),
-    /// A driver reads the record.
+    /// A coordinator reads the record.
     Watches(u8),
-    /// A driver seals a member and hears how far it is.
+    /// A coordinator seals a member and receives its status.
     Hears(u8, u8),
-    /// A driver does what the kernel says.
+    /// A coordinator applies the planner's next step.
     Steps(u8),
-    /// An order to become primary comes.
+    /// A promote command arrives.
     Ordered(u8),
-    /// A standby gets all that another member has.
+    /// A standby receives everything that another member has.
     Streams(u8, u8),
     Forwards(u8, u8),
     Commits(u8),
@@ -51,16 +51,16 @@ pub(crate) enum Happens {
     AgentCrashes(u8),
     PostgresCrashes(u8),
     Joins,
-    /// A member is taken from the configuration.
+    /// A member is removed from the configuration.
     Leaves(u8),
-    /// A driver has the proxy cut the old primary's clients, and hears that it did.
+    /// A coordinator has the proxy cut the old primary's clients, and receives the confirmation.
     Cuts(u8),
-    /// The proxy leads writers to the new primary.
+    /// The proxy routes writers to the new primary.
     Leads,
     ProxyCrashes,
     /// The store is backed up.
     Saved,
-    /// That backup is put back.
+    /// The backup is restored.
     Restored,
 }
 
@@ -72,7 +72,7 @@ impl Model for Bounds {
         World::first(self)
     }
 
-    /// A primary of the newest epoch serves.
+    /// A primary of the latest epoch is serving.
     fn is_goal(&self, w: &World) -> bool {
         (0..NODES).any(|n| w.gate(n).is_some_and(|session| session.stamp == w.record.stamp))
     }
@@ -117,7 +117,7 @@ impl Model for Bounds {
     }
 
     fn after(&self, w: &World, happens: Happens) -> Result<Option<World>, &'static str> {
-        // most events are not possible in most states: what is cheap to see is seen before a world is copied
+        // Most events are impossible in most states, so run the cheap check before copying the world.
         if !self.is_possible(w, happens) {
             return Ok(None);
         }
@@ -286,7 +286,7 @@ impl Bounds {
         }
     }
 
-    /// Runs `act` as an agent that forgets its promises would, if there is one.
+    /// Runs `act`, with the agent ignoring its promises if that mutation is enabled.
     fn unbound(&self, agent: &mut Agent, act: impl FnOnce(&mut Agent) -> Vec<Effect>) -> Vec<Effect> {
         let promised = agent.promised;
         if self.lie(Lie::PromisesAreBroken) {
@@ -319,7 +319,8 @@ impl Bounds {
         w.drivers[d].answers[n] = Some(answer).filter(|a| foreign || self.is_of_use(w, d, n, a));
     }
 
-    /// What the kernel says, from all that this driver has heard. `down`: the primary or the candidate is found down.
+    /// Applies the planner's step for everything that this coordinator knows. With `down`, the primary or candidate is
+    /// found down.
     fn steps(&self, w: &mut World, d: usize, down: bool) {
         let record = self.as_believed(w);
         let accused = match record.phase {
@@ -336,7 +337,7 @@ impl Bounds {
         }
         let Some(next) = self.ask(w, d, &record, &members) else { return };
         if matches!(next.phase, Phase::Blocked(_)) {
-            // The same state but for its name: what may happen in Fencing may happen in Blocked.
+            // Blocked allows the same events as Fencing, so it needs no state of its own.
             return;
         }
         let old = std::mem::replace(&mut w.record, next);
@@ -384,7 +385,7 @@ impl Bounds {
         if !self.lie(Lie::OneIsRead) || !is_failing_over(w) {
             return ask(record);
         }
-        // each candidate alone, as if nobody else could hold what was acknowledged
+        // Evaluate each candidate alone, as if no other member could have acknowledged writes.
         let alone = |m: &MemberFacts| {
             let sync = SyncMode { of: Members::only(m.id), ..record.sync };
             ask(&Record { sync, ..record.clone() }).filter(|next| next.phase == Phase::Promoting(m.id))
@@ -392,7 +393,8 @@ impl Bounds {
         members.iter().find_map(alone)
     }
 
-    /// An answer that was asked for too early proves nothing later either, unless it is a stop, or the driver must hear everybody.
+    /// Whether a response is worth keeping. One that was requested too early never proves anything, unless it reports a
+    /// stop or the coordinator needs a response from every member.
     fn is_of_use(&self, w: &World, d: usize, n: usize, answer: &Answer) -> bool {
         let waited = answer.asked >= Mono(0) + self.times().wait();
         let stop = |m: usize, a: &Answer| {
@@ -402,13 +404,13 @@ impl Bounds {
         waited || stopped || w.drivers[d].cut.is_some() || stop(n, answer) || w.record.primary.is_none()
     }
 
-    /// How long a driver takes a lease to be.
+    /// The lease times that a coordinator assumes.
     fn times(&self) -> Times {
         let lease = Millis(TIMES.lease.0 - u64::from(self.lie(Lie::ShortWait)));
         Times { lease, ..TIMES }
     }
 
-    /// The record as a driver takes it that leaves a rule out.
+    /// The record as a coordinator sees it under the enabled mutations.
     fn as_believed(&self, w: &World) -> Record {
         let mut record = w.record.clone();
         if self.lie(Lie::AnybodyMayFollow) {
@@ -430,13 +432,13 @@ impl Bounds {
             stopped: None,
             answer: w.drivers[d].answers[usize::from(m.0)],
         };
-        // a restored record may lack who joined since, and the configuration does not
+        // A restored record may lack members that joined since, but the configuration has them.
         let named = if self.musters > 0 && w.record.stamp.incarnation != w.store { NODES } else { 0 };
         let named: Members = (0..named).map(id).collect();
         w.record.roster.members.and(named).iter().map(member).collect()
     }
 
-    /// The third node joins, or `gone` is to leave.
+    /// Changes the membership: the third node joins, or `gone` is marked as leaving.
     fn musters(&self, w: &mut World, gone: Option<usize>) {
         let mut members = self.facts(w, 0);
         if gone.is_none() && members.len() < NODES {
@@ -462,7 +464,7 @@ impl Bounds {
         w.record = next;
     }
 
-    /// How a client's write gets to PostgreSQL: through the gate, or through the proxy where there is none.
+    /// The session through which a write reaches PostgreSQL: via the gate or, if there is none, via the proxy.
     fn door(&self, w: &World, n: usize) -> Option<Session> {
         let Postgres::Primary(stamp) = w.nodes[n].agent.postgres else { return None };
         let led = (w.route == Some(id(n))).then_some(Session { door: Door::Writer, stamp });
@@ -485,7 +487,7 @@ impl Bounds {
             w.close_sessions();
         }
         let driver = &mut w.drivers[d];
-        // What was heard before is forgotten, and what is heard from now on comes later, though the clock may stand still.
+        // Drop earlier responses, and order later ones after the cut even if the clock does not advance.
         driver.answers = [None; NODES];
         driver.cut = Some(Mono(driver.now().0.saturating_sub(1)));
     }
@@ -505,7 +507,7 @@ impl Bounds {
         if let Some(now) = w.gate(n).filter(|_| self.lie(Lie::SessionsOutlive)) {
             session = now;
         }
-        // a proxy relays as long as the session is open
+        // A proxy relays for as long as the session is open.
         if !self.proxy && !w.nodes[n].agent.passes(&session, NOW) && !self.lie(Lie::RelayedBlindly) {
             w.writes[write] = Write::Unknown;
             return Ok(());
@@ -541,7 +543,7 @@ impl Bounds {
     }
 }
 
-/// A driver has more to do than to suspect.
+/// Whether a coordinator has more to do than detect failures.
 fn is_failing_over(w: &World) -> bool {
     let fencing = matches!(w.record.phase, Phase::Fencing | Phase::Blocked(Obstacle::Unheard(_)));
     fencing || w.record.stamp.incarnation != w.store
@@ -562,7 +564,7 @@ fn senses(w: &World, n: usize) -> Senses {
     }
 }
 
-/// What a primary without a lease would ask, if it dared.
+/// The confirmation request that a primary without a lease would send, if it were allowed to.
 fn calls_without_lease(agent: &mut Agent) -> Option<Call> {
     let Postgres::Primary(stamp) = agent.postgres else { return None };
     let me = Members::only(agent.settings.me);
@@ -571,7 +573,7 @@ fn calls_without_lease(agent: &mut Agent) -> Option<Call> {
     Some(Call { from: agent.settings.me, stamp, sent: round.sent, alive: None })
 }
 
-/// A standby follows on the same timeline, and is rebuilt once the new primary serves.
+/// A standby replicates on the same timeline, and is rebuilt once the new primary serves.
 fn streams(w: &mut World, n: usize, m: usize) {
     let (from, to) = (w.nodes[n].clone(), &mut w.nodes[m]);
     let Postgres::Primary(stamp) = from.agent.postgres else { return };

@@ -1,51 +1,52 @@
-//! What breaks one rule at a time.
+//! Mutations that each disable one rule.
 //!
-//! The shipped machines have no switch that turns a rule off. Here they are lied to instead: a check that is fed a false value is a
-//! check that is missing. Each lie names the rule of `docs/promotion.md` that it undoes.
+//! The production state machines have no switches for their rules. The model feeds them false values instead, which has
+//! the same effect as removing a check. Each mutation gives the numbers of the rules in
+//! `docs/concepts/database-failover.md` that it disables.
 
-/// One broken rule.
+/// One disabled rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lie {
-    /// 15, 16: the driver looks at the lease's wait alone. It seals nobody, and takes every promise for over.
+    /// 15, 16: the coordinator only waits out the lease. It seals no member, and treats every promise as expired.
     NothingIsSealed,
-    /// 10, 19: a member that has promised to hold still becomes primary all the same.
+    /// 10, 19: a member becomes primary despite its promise.
     PromisesAreBroken,
-    /// 11: an agent that restarts does not hold still.
+    /// 11: a restarted agent does not wait out a possible promise.
     NoQuarantine,
-    /// 2, 8: a lease runs from the answer to a renewal.
+    /// 2, 8: a lease runs from the response to a renewal.
     LeaseFromReceipt,
-    /// 8: a confirmation counts from when it comes.
+    /// 8: a confirmation counts from its arrival.
     ConfirmedFromReceipt,
-    /// 12: the driver waits for less than a lease.
+    /// 12: the coordinator waits for less than a lease.
     ShortWait,
-    /// 12: a promise is shorter than what the primary makes of it.
+    /// 12: a promise is shorter than the time for which the primary relies on it.
     ShortPromise,
     /// 7: confirmations open a gate that was closed.
     ConfirmationsOpen,
-    /// 21: whoever is in the configuration may follow.
+    /// 21: any configured member may succeed the primary.
     AnybodyMayFollow,
     /// 22: a member is removed without asking the primary.
     RemovedAtOnce,
-    /// 18: only the candidate says how far it is.
+    /// 18: only the candidate's position is read.
     OneIsRead,
-    /// 4: replies are relayed without a second look at the lease.
+    /// 4: replies are relayed without checking the lease again.
     RelayedBlindly,
     /// 5: a session outlives its epoch.
     SessionsOutlive,
-    /// 14: a driver that takes over counts the wait of the one before.
+    /// 14: a coordinator that takes over inherits its predecessor's wait.
     WaitIsInherited,
-    /// 3: who is promoted opens its gate.
+    /// 3: a promoted member opens its gate without a lease.
     PromotionOpens,
-    /// 13: a candidate whose PostgreSQL crashed starts as primary, whatever it promised.
+    /// 13: a candidate whose PostgreSQL crashed starts as primary, regardless of its promise.
     CandidatesRestart,
-    /// 23: nobody notices that the store was restored.
+    /// 23: the restore of the store goes unnoticed.
     RestoreUnnoticed,
-    /// 24: who does not answer after a restore is left out.
+    /// 24: members that do not respond after a restore are ignored.
     UnheardAreLeftOut,
     /// 25: after a restore the stop of the recorded primary proves the fence.
     RestoredPrimaryCounts,
     /// 17: a proxy confirms a cut before its sessions are closed.
     ConfirmedBeforeCut,
-    /// 17: a proxy that restarts leads writers where it did before.
+    /// 17: a restarted proxy routes writers to their previous destination.
     RoutesFromDisk,
 }

@@ -1,11 +1,16 @@
-//! Every order of events within bounds, over the machines that ship: the kernel's failover and the agent.
+//! A bounded model checker that explores every order of events over the production state machines: the planner's
+//! failover and the agent.
 //!
-//! Properties: **G** two gates are never open at once · **I1a** no gate forwards under an epoch after a newer one did · **I1c** no
-//! commit under an epoch after a newer epoch's is acknowledged · **LOST** no acknowledged write is absent from the newest primary
-//! while writes wait for a standby · **I2** no epoch is opened by two members. And from every state a primary can serve again.
+//! Properties:
+//! - **G**: two gates are never open at once.
+//! - **I1a**: no gate forwards under an epoch after one did under a newer epoch.
+//! - **I1c**: a commit made under an epoch after a newer epoch's commit is never acknowledged.
+//! - **LOST**: with synchronous replication, the latest primary has every acknowledged write.
+//! - **I2**: no two members open a gate under the same epoch.
+//! - From every state, a primary can serve again.
 //!
-//! `cargo test -p tidegate-promotion --test model -- --nocapture` prints the bounds and the shortest way to each violation;
-//! with `--include-ignored` the wider bounds and the longer ways are searched too.
+//! `cargo test -p tidegate-promotion --test model -- --nocapture` prints the bounds and the shortest trace to each
+//! violation. Add `--include-ignored` to search wider bounds and longer traces.
 
 mod events;
 mod lies;
@@ -17,7 +22,7 @@ use search::{Outcome, search, walk};
 use std::time::Instant;
 use world::{Bounds, Restores, World};
 
-/// Two members, one failover, one write that waits for the standby.
+/// Two members, one failover and one synchronous write.
 const TWO: Bounds = Bounds {
     nodes: 2,
     drivers: 1,
@@ -33,11 +38,11 @@ const TWO: Bounds = Bounds {
     lies: &[],
 };
 const THREE: Bounds = Bounds { nodes: 3, ..TWO };
-/// A database without a gate, which replicates without waiting.
+/// A database without a gate, with asynchronous replication.
 const PROXY: Bounds = Bounds { proxy: true, writes: 2, quorum: 0, calls: false, ..TWO };
 
 fn run(name: &str, bounds: &Bounds, most: usize) -> Outcome {
-    #[allow(clippy::disallowed_methods, reason = "how long a search took decides nothing")]
+    #[allow(clippy::disallowed_methods, reason = "the clock only measures how long the search took")]
     let begun = Instant::now();
     let outcome = search(bounds, most);
     let Outcome { states, depth, complete, .. } = outcome;
@@ -62,47 +67,48 @@ fn hold(all: &[(&str, Bounds)]) {
 fn two_members_keep_the_properties() {
     hold(&[
         ("a crash", Bounds { crashes: 1, ..TWO }),
-        ("two drivers", Bounds { drivers: 2, ..TWO }),
+        ("two coordinators", Bounds { drivers: 2, ..TWO }),
         ("two failovers", Bounds { top: 3, ..TWO }),
-        ("two writes that wait for nobody", Bounds { writes: 2, quorum: 0, ..TWO }),
+        ("two asynchronous writes", Bounds { writes: 2, quorum: 0, ..TWO }),
         ("a restore", Bounds { restores: Restores::Once, writes: 0, ..TWO }),
-        ("a switchover, writes that wait for nobody", Bounds { switchovers: true, quorum: 0, ..TWO }),
+        ("a switchover, asynchronous writes", Bounds { switchovers: true, quorum: 0, ..TWO }),
         ("proxies instead of a gate", PROXY),
     ]);
 }
 
 #[test]
 fn three_members_keep_the_properties() {
-    hold(&[("three members", THREE), ("two changes of the members", Bounds { musters: 2, writes: 0, ..THREE })]);
+    hold(&[("three members", THREE), ("two membership changes", Bounds { musters: 2, writes: 0, ..THREE })]);
 }
 
 #[test]
-#[ignore = "takes a quarter of an hour and 10 GB: wider bounds, for changes of the rules"]
+#[ignore = "takes 15 minutes and 10 GB: run it when the failover rules change"]
 fn wider_bounds_keep_the_properties() {
     hold(&[
         ("three, a crash", Bounds { crashes: 1, ..THREE }),
         ("three, two failovers", Bounds { top: 3, calls: false, ..THREE }),
         ("three, a member joins or leaves, a write", Bounds { musters: 1, ..THREE }),
-        ("two drivers, a crash", Bounds { drivers: 2, crashes: 1, ..TWO }),
+        ("two coordinators, a crash", Bounds { drivers: 2, crashes: 1, ..TWO }),
         ("two failovers, a crash", Bounds { top: 3, crashes: 1, ..TWO }),
         ("a restore, a write", Bounds { restores: Restores::Once, ..TWO }),
-        ("a restore, two drivers", Bounds { restores: Restores::Once, drivers: 2, writes: 0, calls: false, ..TWO }),
+        ("a restore, two coordinators", Bounds { restores: Restores::Once, drivers: 2, writes: 0, calls: false, ..TWO }),
         ("a restore after a member joined", Bounds { restores: Restores::Once, musters: 1, writes: 0, ..THREE }),
         ("proxies, a crash", Bounds { crashes: 1, ..PROXY }),
     ]);
 }
 
-/// Three members, two drivers, a crash and a restore in one run.
+/// Three members, two coordinators, a crash and a restore in one run.
 const ALL_AT_ONCE: Bounds = Bounds { drivers: 2, crashes: 1, restores: Restores::Once, ..THREE };
 
 #[test]
-#[ignore = "takes some GB: for changes of the rules"]
+#[ignore = "takes several GB: run it when the failover rules change"]
 fn all_at_once_keeps_the_properties_in_the_first_states() {
-    let outcome = run("three, two drivers, a crash, a restore", &ALL_AT_ONCE, 2_000_000);
+    let outcome = run("three, two coordinators, a crash, a restore", &ALL_AT_ONCE, 2_000_000);
     assert!(outcome.violation.is_none());
 }
 
-/// Breadth first ends there before a failover after a restore does. Walks go that deep, and prove nothing of the ways not taken.
+/// With these bounds, breadth-first search stops before a failover after a restore can complete. Random walks reach
+/// that depth, but prove nothing about the paths that they do not take.
 #[test]
 fn all_at_once_keeps_the_properties_on_long_walks() {
     let is_through = |w: &World| w.crashes == 0 && w.record.stamp.incarnation.0 > 1 && w.record.primary.is_some();
@@ -114,12 +120,12 @@ fn all_at_once_keeps_the_properties_on_long_walks() {
 
 const WALKS: usize = 5000;
 
-/// What breaks when rules are left out.
+/// A property that fails when some rules are disabled.
 struct Counterexample {
     says: &'static str,
     breaks: &'static str,
     lies: &'static [Lie],
-    /// In which the shortest one is found soon.
+    /// Bounds within which the shortest counterexample is found quickly.
     bounds: Bounds,
 }
 
@@ -131,24 +137,25 @@ const NO_WRITE: Bounds = Bounds { writes: 0, ..TWO };
 const NO_CALL: Bounds = Bounds { calls: false, ..THREE };
 const RESTORE: Bounds = Bounds { restores: Restores::Once, writes: 0, ..TWO };
 
-/// By the numbers under which they were first found. Where several lies stand, one of the rules alone is enough to prevent it.
+/// Numbered in the order in which they were first found. Where several mutations are listed, any one of their rules
+/// alone prevents the violation.
 const COUNTEREXAMPLES: &[Counterexample] = &[
-    broken("2 a promise is forgotten at the order", "G", &[NothingIsSealed, PromisesAreBroken], NO_WRITE),
-    broken("3 a restarted agent owes nothing", "G", &[NoQuarantine], Bounds { crashes: 1, ..NO_WRITE }),
-    broken("4 a lease runs from its answer", "G", &[LeaseFromReceipt], NO_WRITE),
+    broken("2 a promise is ignored on promotion", "G", &[NothingIsSealed, PromisesAreBroken], NO_WRITE),
+    broken("3 a restarted agent forgets its promise", "G", &[NoQuarantine], Bounds { crashes: 1, ..NO_WRITE }),
+    broken("4 a lease runs from the response", "G", &[LeaseFromReceipt], NO_WRITE),
     broken("4 a confirmation runs from its receipt", "G", &[ConfirmedFromReceipt], NO_WRITE),
     broken("5 a wait shorter than the lease", "G", &[ShortWait], NO_WRITE),
-    broken("5 a promise shorter than its use", "G", &[ShortPromise], NO_WRITE),
+    broken("5 a promise shorter than the lease it supports", "G", &[ShortPromise], NO_WRITE),
     broken(
-        "7 a candidate that the primary never counted",
+        "7 a candidate that the primary never acknowledged",
         "G",
         &[AnybodyMayFollow],
         Bounds { musters: 1, writes: 0, quorum: 0, ..THREE },
     ),
     broken("8 a member removed without the primary", "LOST", &[RemovedAtOnce], Bounds { musters: 2, ..NO_CALL }),
     broken("9 only the candidate is read", "LOST", &[OneIsRead], NO_CALL),
-    broken("10 no look before the reply", "I1c", &[RelayedBlindly], Bounds { writes: 2, quorum: 0, ..TWO }),
-    broken("10 no look before the reply, with standbys", "LOST", &[RelayedBlindly], NO_CALL),
+    broken("10 no lease check before the reply", "I1c", &[RelayedBlindly], Bounds { writes: 2, quorum: 0, ..TWO }),
+    broken("10 no lease check before the reply, with standbys", "LOST", &[RelayedBlindly], NO_CALL),
     broken("12 a wait is inherited", "G", &[WaitIsInherited], Bounds { drivers: 2, ..NO_WRITE }),
     broken("13 a promotion opens the gate", "G", &[PromotionOpens], Bounds { top: 3, writes: 0, ..NO_CALL }),
     broken(
@@ -158,7 +165,7 @@ const COUNTEREXAMPLES: &[Counterexample] = &[
         Bounds { crashes: 1, ..NO_WRITE },
     ),
     broken("15 a restore goes unnoticed", "G", &[RestoreUnnoticed], RESTORE),
-    broken("16 only some are heard after a restore", "G", &[UnheardAreLeftOut], Bounds { calls: false, ..RESTORE }),
+    broken("16 only some members are queried after a restore", "G", &[UnheardAreLeftOut], Bounds { calls: false, ..RESTORE }),
     broken(
         "17 the restored record's primary stopped",
         "G",
@@ -174,7 +181,7 @@ const COUNTEREXAMPLES: &[Counterexample] = &[
     broken("19 a proxy confirms before it cuts", "I1c", &[ConfirmedBeforeCut], PROXY),
 ];
 
-/// Those whose shortest way is long.
+/// Counterexamples whose shortest trace is long.
 const DEEP_COUNTEREXAMPLES: &[Counterexample] = &[
     broken("1 the lease's wait alone", "LOST", &[NothingIsSealed], THREE),
     broken("6 confirmations open a gate", "G", &[ConfirmationsOpen], Bounds { top: 3, writes: 0, ..THREE }),
@@ -188,7 +195,7 @@ fn every_rule_that_is_left_out_is_missed() {
 }
 
 #[test]
-#[ignore = "takes a minute of one core: for changes of the rules"]
+#[ignore = "takes a minute on one core: run it when the failover rules change"]
 fn a_rule_whose_counterexample_is_long_is_missed_as_well() {
     miss(DEEP_COUNTEREXAMPLES);
 }

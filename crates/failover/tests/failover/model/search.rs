@@ -1,23 +1,23 @@
-//! Breadth first over every order of events: the first violation found is a shortest one.
+//! Breadth-first search over every order of events, so the first violation found has a shortest trace.
 
 use std::collections::HashMap;
 use std::collections::VecDeque;
 use std::fmt::{Debug, Write};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-/// What is searched.
+/// A state machine to search.
 pub(crate) trait Model {
     type State: Hash;
     type Action: Copy + Debug;
     fn first(&self) -> Self::State;
     fn actions(&self, state: &Self::State, out: &mut Vec<Self::Action>);
-    /// What must stay possible from everywhere.
+    /// Whether this is a goal state. One must stay reachable from every state.
     fn is_goal(&self, state: &Self::State) -> bool;
-    /// The state after `action`; none where it is not possible or changes nothing. An error is a violated property.
+    /// The state after `action`, or `None` if it is impossible or changes nothing. An error names a violated property.
     fn after(&self, state: &Self::State, action: Self::Action) -> Result<Option<Self::State>, &'static str>;
 }
 
-/// A property that broke, and the shortest way there.
+/// A violated property, and the shortest trace to it.
 pub(crate) struct Violation {
     pub(crate) property: &'static str,
     pub(crate) trace: String,
@@ -26,10 +26,10 @@ pub(crate) struct Violation {
 pub(crate) struct Outcome {
     pub(crate) states: usize,
     pub(crate) depth: usize,
-    /// Every state within the model's bounds was seen.
+    /// Every state within the model's bounds was visited.
     pub(crate) complete: bool,
     pub(crate) violation: Option<Violation>,
-    /// The shortest way to a state from which no goal can be reached any more; looked for where all states were seen.
+    /// The shortest trace to a state from which no goal is reachable. Computed only if the search was complete.
     pub(crate) stuck: Option<String>,
 }
 
@@ -38,7 +38,7 @@ struct Step<A> {
     action: Option<A>,
 }
 
-/// Looks at no more than `most` states.
+/// Visits at most `most` states.
 pub(crate) fn search<M: Model>(model: &M, most: usize) -> Outcome {
     let first = model.first();
     let mut seen: HashMap<u64, u32, BuildHasherDefault<Ready>> = HashMap::default();
@@ -84,7 +84,7 @@ pub(crate) fn search<M: Model>(model: &M, most: usize) -> Outcome {
 /// How many actions a walk tries.
 const WALK: usize = 1000;
 
-/// Takes so many random ways, the same ones every time; counts those whose last state is `counted`.
+/// Runs `walks` deterministic random walks, and counts those whose last state satisfies `counted`.
 pub(crate) fn walk<M: Model>(model: &M, walks: usize, counted: impl Fn(&M::State) -> bool) -> Result<usize, Violation> {
     let (mut count, mut actions) = (0, Vec::new());
     for walk in 0..walks {
@@ -93,7 +93,8 @@ pub(crate) fn walk<M: Model>(model: &M, walks: usize, counted: impl Fn(&M::State
             actions.clear();
             model.actions(&state, &mut actions);
             let action = actions[fingerprint(&(walk, step)) as usize % actions.len()];
-            // In each walk other kinds of action are rare: else the one crash and the one restore would always come first.
+            // Each walk makes different kinds of action rare. Otherwise the single crash and the single restore would
+            // always come first.
             let rarity = [1, 1, 1, 4, 16][fingerprint(&(walk, std::mem::discriminant(&action))) as usize % 5];
             if !fingerprint(&(step, walk, rarity)).is_multiple_of(rarity) {
                 continue;
@@ -109,10 +110,10 @@ pub(crate) fn walk<M: Model>(model: &M, walks: usize, counted: impl Fn(&M::State
     Ok(count)
 }
 
-/// Which state leads to which.
+/// The transition graph.
 #[derive(Default)]
 struct Ways {
-    /// To, from.
+    /// Edges as (to, from).
     found: Vec<(u32, u32)>,
     goals: Vec<u32>,
 }
@@ -153,7 +154,7 @@ fn fingerprint<S: Hash>(state: &S) -> u64 {
     hasher.finish()
 }
 
-/// A quick hash of words. Two of ten million states share one by a chance of about 1 to 400,000.
+/// A fast hash of 64-bit words. The chance of a collision among ten million states is about 1 in 400,000.
 struct Mix(u64);
 impl Mix {
     fn add(&mut self, word: u64) {
@@ -193,7 +194,7 @@ impl Hasher for Mix {
     }
 }
 
-/// The keys are fingerprints: nothing is left to mix.
+/// An identity hasher, since the keys are already fingerprints.
 #[derive(Default)]
 struct Ready(u64);
 impl Hasher for Ready {

@@ -1,7 +1,9 @@
-//! What there is in the model: nodes, drivers, clients' writes and one store. Every decision is made by the machines that ship.
+//! The model's state: nodes, coordinators, client writes and one store. The production state machines make every
+//! decision.
 //!
-//! Time goes in ticks of a millisecond. The clock of the agents stands still, and what they remember moves into the past instead:
-//! so equal situations are equal states. Losses, partitions and pauses need no events of their own: things just do not happen.
+//! Time advances in ticks of one millisecond. The agents' clock stays fixed and their stored times move into the past
+//! instead, so equivalent situations are equal states. Message loss, partitions and pauses need no events of their own:
+//! the affected events simply do not occur.
 
 use crate::model::lies::Lie;
 use tidegate_domain::{
@@ -13,12 +15,13 @@ use tidegate_failover::core::{Answer, Limits, Replica, Standing, Times, Watch};
 
 pub(crate) const NODES: usize = 3;
 pub(crate) const WRITES: usize = 2;
-/// Now, by every agent's clock.
+/// The current time on every agent's clock.
 pub(crate) const NOW: Mono = Mono(8 * TICK);
 pub(crate) const TICK: u64 = 1_000_000;
-/// A lease of two ticks, clocks that run alike, and no time for the guard: it concerns what is never acknowledged.
+/// A lease of two ticks, no clock drift, and no time for the watchdog, which only affects writes that are never
+/// acknowledged.
 pub(crate) const TIMES: Times = Times { lease: Millis(2), guard: Millis(0), drift_ppm: 0 };
-/// What a driver does not do by itself here is an event of the model.
+/// Timeouts are effectively disabled, because the model has explicit events for them.
 pub(crate) const LIMITS: Limits = Limits {
     lag: Millis(10),
     recorded: Millis(10),
@@ -27,37 +30,38 @@ pub(crate) const LIMITS: Limits = Limits {
     silence: Millis(1),
 };
 
-/// When the backup was made that the store is restored from.
+/// When the backup that the store is restored from was taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Restores {
     Never,
-    /// Whenever.
+    /// At any time.
     Once,
     /// During a failover, so that the same epoch is fenced twice.
     WhileFencing,
 }
 
-/// How far a run goes.
+/// The bounds of one search.
 #[derive(Debug, Clone)]
 pub(crate) struct Bounds {
     pub(crate) nodes: u8,
     pub(crate) drivers: usize,
     /// No failover begins above this epoch.
     pub(crate) top: u64,
-    /// Crashes of agents and of PostgreSQL, in all.
+    /// Total crashes of agents and of PostgreSQL.
     pub(crate) crashes: u8,
     pub(crate) writes: usize,
-    /// For how many standbys a write waits.
+    /// The number of standbys that a write waits for.
     pub(crate) quorum: u8,
-    /// The third node is not a member at first; members join and leave so many times.
+    /// The number of membership changes. If it is not zero, the third node starts as a non-member.
     pub(crate) musters: u8,
     /// The store is restored once.
     pub(crate) restores: Restores,
-    /// Primaries call their members. Without it the store is never away for long.
+    /// Primaries request confirmations from their members. If false, the store is never unreachable for long.
     pub(crate) calls: bool,
     /// There is no gate, and clients come through one proxy: `route_fenced`.
     pub(crate) proxy: bool,
-    /// People ask for switchovers, and nobody is suspected: then nothing may be lost, whatever writes wait for.
+    /// Operators request switchovers and no member is suspected. No write may then be lost, even with asynchronous
+    /// replication.
     pub(crate) switchovers: bool,
     pub(crate) lies: &'static [Lie],
 }
@@ -73,35 +77,35 @@ pub(crate) enum Write {
     New,
     /// The gate let it through.
     Forwarded(MemberId, Session),
-    /// PostgreSQL has it; true: when a newer epoch had committed already.
+    /// PostgreSQL has committed it. The flag is set if a newer epoch had already committed.
     Committed(MemberId, Session, bool),
     /// PostgreSQL has replied, and the gate has the reply.
     Replied(MemberId, Session, bool),
     Acknowledged,
-    /// The client was cut off and knows nothing.
+    /// The client was cut off and does not know the outcome.
     Unknown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Node {
     pub(crate) agent: Agent,
-    /// The epoch whose primary wrote last what is here.
+    /// The epoch whose primary last wrote to this node's log.
     pub(crate) timeline: u32,
     /// The writes in its log, as bits.
     pub(crate) log: u8,
-    /// For whom its PostgreSQL waits.
+    /// The standbys that its PostgreSQL waits for.
     pub(crate) waits_for: Members,
-    /// The store's answer to a renewal is under way.
+    /// The store's response to a renewal, while it is in flight.
     pub(crate) renewed: Option<(Mono, Standing)>,
-    /// Confirmations that are under way to it, for the call of that time.
+    /// Confirmations in flight to it, for the request sent at that time.
     pub(crate) confirming: Option<(Mono, Members)>,
 }
 
-/// A driver, with what it knows of the fence that it watches; nothing otherwise.
+/// A coordinator, with its knowledge of the fence that it is watching, if any.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Driver {
     pub(crate) watch: Option<Watch>,
-    /// Ticks since the watch began; stands still when nothing waits longer.
+    /// Ticks since its timer started. It stops once the longest wait has passed.
     pub(crate) clock: u64,
     pub(crate) answers: [Option<Answer>; NODES],
     /// The proxy confirmed the cut.
@@ -114,7 +118,7 @@ impl Driver {
     pub(crate) fn watches(&self, record: &Record, store: Incarnation) -> bool {
         self.watch.is_some_and(|watch| watch.go_on(record, store, Mono(u64::MAX)) == watch)
     }
-    /// Reads the record, or hears that it was written.
+    /// Reads the record, or learns that it was written.
     pub(crate) fn read(&mut self, record: &Record, store: Incarnation) {
         if !self.watches(record, store) {
             *self = Self { watch: Some(Watch::begin(record, store, Mono(0))), ..Self::default() };
@@ -129,21 +133,21 @@ pub(crate) struct World {
     pub(crate) snapshot: Option<Record>,
     pub(crate) nodes: [Node; NODES],
     pub(crate) drivers: Vec<Driver>,
-    /// Where the proxy leads writers.
+    /// The member to which the proxy routes writers.
     pub(crate) route: Option<MemberId>,
-    /// Orders to become primary. They may arrive at any time, and more than once.
+    /// Promote commands. They may arrive at any time, and more than once.
     pub(crate) orders: Vec<(Stamp, MemberId)>,
     pub(crate) writes: [Write; WRITES],
-    /// The newest epochs whose gate forwarded, and whose PostgreSQL committed.
+    /// The latest epochs under which a gate forwarded, and under which PostgreSQL committed.
     pub(crate) forwarded: Epoch,
     pub(crate) committed: Epoch,
-    /// Who opened its gate under which epoch.
+    /// By epoch: the member that opened its gate.
     pub(crate) opened: [Option<MemberId>; 6],
     pub(crate) crashes: u8,
     pub(crate) musters: u8,
 }
 
-/// The member with this place in the list.
+/// The member id of a node index.
 pub(crate) fn id(node: usize) -> MemberId {
     MemberId(u8::try_from(node).expect("a small list"))
 }
@@ -202,7 +206,7 @@ impl World {
         world
     }
 
-    /// Runs what an agent wants done on its own machine, at once. What goes to others is given back: it may be lost.
+    /// Applies an agent's local effects immediately, and returns its messages to others, which may be lost.
     pub(crate) fn obey(&mut self, n: usize, effects: Vec<Effect>) -> Vec<Effect> {
         let mut messages = Vec::new();
         for effect in effects {
@@ -216,8 +220,8 @@ impl World {
                     self.nodes[n].timeline = u32::try_from(stamp.epoch.0).expect("a small epoch");
                 }
                 Effect::Claim { .. } | Effect::Call(..) | Effect::Confirm(_) => messages.push(effect),
-                // Held replies stay where they are: only the second look at the lease keeps them back. The guard matters for
-                // what is never acknowledged.
+                // Held replies stay in place, so that only the second lease check stops them. The watchdog only affects
+                // writes that are never acknowledged.
                 Effect::Keep(_)
                 | Effect::Cut
                 | Effect::ShutDown
@@ -230,7 +234,7 @@ impl World {
         messages
     }
 
-    /// PostgreSQL is gone, and with it what it had not replied to.
+    /// Stops PostgreSQL. Writes that it had not replied to get an unknown outcome.
     pub(crate) fn stop_postgres(&mut self, n: usize) {
         for write in &mut self.writes {
             match write {
@@ -246,7 +250,7 @@ impl World {
         let _ = self.nodes[n].agent.handle(Event::Stopped, NOW);
     }
 
-    /// The proxy closes its sessions: their clients never learn what became of them.
+    /// The proxy closes its sessions, and their clients never learn the outcome.
     pub(crate) fn close_sessions(&mut self) {
         let open = |w: &&mut Write| matches!(w, Write::Forwarded(..) | Write::Committed(..) | Write::Replied(..));
         self.writes.iter_mut().filter(open).for_each(|write| *write = Write::Unknown);
@@ -256,7 +260,7 @@ impl World {
         self.nodes[n].agent.admit(Door::Writer, NOW).ok()
     }
 
-    /// How far a standby is; the number of writes is its place in the log, since on one timeline logs only grow.
+    /// A standby's replication status. Its LSN is its number of writes, since logs only grow within one timeline.
     pub(crate) fn replica(&self, n: usize) -> Option<Replica> {
         let node = &self.nodes[n];
         let lsn = Lsn(u64::from(node.log.count_ones()));
@@ -290,7 +294,7 @@ impl World {
         if is_newest && self.writes.iter().enumerate().any(missing) { Err("LOST") } else { Ok(()) }
     }
 
-    /// One tick for everybody. What is over is over, however long ago.
+    /// Advances time by one tick for every node and coordinator. Expired times saturate.
     pub(crate) fn tick(&mut self) {
         let back = |at: &mut Mono| at.0 = at.0.saturating_sub(TICK);
         for node in &mut self.nodes {
@@ -306,12 +310,12 @@ impl World {
         }
     }
 
-    /// States that no machine can tell apart become one.
+    /// Normalises the state, so that states that no state machine can distinguish become equal.
     pub(crate) fn settle(&mut self, bounds: &Bounds) {
         let useless = |sent: Mono| sent + TIMES.lease <= NOW;
         for node in &mut self.nodes {
             let agent = &mut node.agent;
-            // matters for readers alone, which are no part of this world
+            // This only affects readers, which the model does not include.
             agent.led = Stamp::default();
             if !matches!(agent.postgres, Postgres::Primary(_)) {
                 node.waits_for = Members::NONE;
@@ -338,17 +342,17 @@ impl World {
             }
         }
         if matches!(self.record.phase, Phase::Routing | Phase::Rebuilding) {
-            // a lease is renewed in all three, and a loss is answered alike
+            // Steady, Routing and Rebuilding all renew leases and handle a lost primary in the same way.
             self.record.phase = Phase::Steady;
         }
-        // for people alone
+        // This is only shown to operators.
         self.record.choice = None;
         let seen = |member: MemberId| self.nodes[usize::from(member.0)].agent.seen;
         self.orders.retain(|(stamp, to)| stamp.follows(seen(*to)));
         self.orders.sort_unstable();
         let fencing = matches!(self.record.phase, Phase::Fencing | Phase::Blocked(_));
         for driver in &mut self.drivers {
-            // what was heard and waited for counts for the fence that is watched
+            // Responses and waits count only for the fence that is being watched.
             let foreign = self.record.stamp.incarnation != self.store;
             let watches = driver.watches(&self.record, self.store) && (fencing || foreign);
             let may_again = self.snapshot.as_ref().is_some_and(|old| driver.watches(old, self.store));

@@ -1,14 +1,13 @@
-//! Builders of fleets and views for the kernel's tests. Owns no assertion and no rule of the kernel.
+//! Builders of fleets and views for the planner's tests.
 #![allow(dead_code, unreachable_pub)] // shared with other crates, each of which uses a part of it
 
 use std::collections::BTreeMap;
 use tidegate_domain::*;
 
-/// A name that is known to be right.
+/// Parses a name that is known to be valid.
 pub fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
-/// A country.
 pub fn country(text: &str) -> Jurisdiction {
     Jurisdiction::new(text).unwrap()
 }
@@ -16,7 +15,7 @@ pub fn country(text: &str) -> Jurisdiction {
 pub fn rps(whole: u64) -> MilliRps {
     MilliRps(whole * 1000)
 }
-/// Milliseconds after the start of the test's clock, which begins well above zero.
+/// The time `ms` after the start of the test clock, which begins well above zero.
 pub fn at(ms: u64) -> Mono {
     Mono(1_000_000_000_000) + Millis(ms)
 }
@@ -25,7 +24,7 @@ pub fn only(countries: &[&str]) -> Permitted {
     Permitted::Only(countries.iter().map(|c| country(c)).collect())
 }
 
-/// Puts a fleet together by names. Every method panics on a name that it does not know: a fault of the test.
+/// Builds a fleet by names. Every method panics on an unknown name, which is a bug in the test.
 #[derive(Debug, Clone, Default)]
 pub struct FleetBuilder {
     /// The fleet so far; tests may edit it directly.
@@ -57,7 +56,8 @@ impl FleetBuilder {
             .collect();
         self
     }
-    /// A region (its provider is made when new): capacity in requests per second, cost in pico-dollars per million.
+    /// Adds a region, and its provider if that is new. Capacity is in requests per second, and cost in pico-dollars per
+    /// million.
     pub fn region(mut self, text: &str, law: &str, area: &str, capacity: u64, cost: i128) -> Self {
         let full = RegionName::new(text).unwrap();
         let provider = self.fleet.provider(&full.provider).unwrap_or_else(|| {
@@ -78,13 +78,12 @@ impl FleetBuilder {
         });
         self
     }
-    /// A place outside the clouds that only holds vantages.
+    /// Adds a non-cloud location that only hosts vantages.
     pub fn outside(self, text: &str, law: &str, area: &str) -> Self {
         let mut this = self.region(text, law, area, 0, 0);
         this.fleet.regions.last_mut().unwrap().vantage_only = true;
         this
     }
-    /// A client group.
     pub fn group(mut self, group: &str, law: &str, area: &str) -> Self {
         let area = AreaIx::from(self.fleet.areas.iter().position(|a| a.name == name(area)).unwrap());
         self.fleet.groups.push(ClientGroup { name: name(group), area, jurisdiction: country(law) });
@@ -137,7 +136,7 @@ impl FleetBuilder {
         self.fleet.services.last_mut().unwrap().classes.push(ix);
         self
     }
-    /// So many endpoints of the last service in a region.
+    /// Adds `count` endpoints of the last service to a region.
     pub fn endpoints(mut self, region: &str, count: usize) -> Self {
         let at = self.fleet.region(&RegionName::new(region).unwrap()).unwrap();
         let service = ServiceIx::from(self.fleet.services.len() - 1);
@@ -154,7 +153,7 @@ impl FleetBuilder {
         }
         self
     }
-    /// So many endpoints of the last service in every region that may hold any.
+    /// Adds `count` endpoints of the last service to every region that may have endpoints.
     pub fn endpoints_everywhere(mut self, count: usize) -> Self {
         let regions: Vec<String> =
             self.fleet.regions.iter().filter(|r| !r.vantage_only).map(|r| r.name.to_string()).collect();
@@ -170,7 +169,7 @@ impl FleetBuilder {
         self.fleet.vantages.push(Vantage { name: name(vantage), region, gossip: format!("127.0.0.1:{port}") });
         self
     }
-    /// The API of a provider is probed.
+    /// Adds a probe of the provider's API.
     pub fn api(mut self, provider: &str) -> Self {
         let of = self.fleet.provider(&name(provider)).unwrap();
         let kind = CheckKind::Http { path: "/ping".to_owned(), tls: true, host: None };
@@ -179,7 +178,6 @@ impl FleetBuilder {
         self.fleet.apis.push(ProviderApi { provider: of, host: format!("api.{provider}.example"), port: 443, check });
         self
     }
-    /// The fleet.
     pub fn build(self) -> Fleet {
         self.fleet
     }
@@ -194,7 +192,8 @@ pub fn three_areas() -> FleetBuilder {
     ])
 }
 
-/// The nine regions of the example fleet and its place outside; no service, group or vantage yet. AWS is cheapest.
+/// The nine regions of the example fleet and its non-cloud location, without services, groups or vantages. AWS is
+/// cheapest.
 pub fn payroll_places() -> FleetBuilder {
     three_areas()
         .region("aws/eu-central-1", "DE", "europe", 800, 100)
@@ -209,8 +208,8 @@ pub fn payroll_places() -> FleetBuilder {
         .outside("outside/frankfurt", "DE", "europe")
 }
 
-/// Two vantages in each cloud and two at the place outside, in this order: aws-1, aws-2, azure-1, azure-2, gcp-1, gcp-2,
-/// outside-1, outside-2.
+/// Adds two vantages in each cloud and two at the non-cloud location, in this order: aws-1, aws-2, azure-1, azure-2,
+/// gcp-1, gcp-2, outside-1, outside-2.
 pub fn payroll_vantages(builder: FleetBuilder) -> FleetBuilder {
     builder
         .vantage("aws-1", "aws/eu-central-1")
@@ -290,23 +289,19 @@ pub fn two_services() -> Fleet {
     fleet
 }
 
-/// The region so named.
 pub fn region(fleet: &Fleet, text: &str) -> RegionIx {
     fleet.region(&RegionName::new(text).unwrap()).unwrap()
 }
-/// The provider so named.
 pub fn provider(fleet: &Fleet, text: &str) -> ProviderIx {
     fleet.provider(&name(text)).unwrap()
 }
-/// The class so named, as in `payroll/eu`.
+/// Looks up a class by a name such as `payroll/eu`.
 pub fn class(fleet: &Fleet, text: &str) -> ClassIx {
     (0..fleet.classes.len()).map(ClassIx::from).find(|c| fleet.class_name(*c) == text).unwrap()
 }
-/// The group so named.
 pub fn group(fleet: &Fleet, text: &str) -> GroupIx {
     fleet.group(&name(text)).unwrap()
 }
-/// The vantage so named.
 pub fn vantage(fleet: &Fleet, text: &str) -> VantageIx {
     fleet.vantage(&name(text)).unwrap()
 }
@@ -316,7 +311,7 @@ pub fn endpoints_in(fleet: &Fleet, region: RegionIx) -> Vec<EndpointIx> {
     all.filter(|(_, e)| e.region == region).map(|(i, _)| EndpointIx::from(i)).collect()
 }
 
-/// A report of a vantage in good order that sees what `sees` says of each endpoint.
+/// A report from a healthy vantage, with each endpoint's state given by `sees`.
 pub fn report(
     fleet: &Fleet,
     vantage: VantageIx,
@@ -338,13 +333,13 @@ pub fn report(
     }
 }
 
-/// A view in which every vantage has just reported, each seeing what `sees` says.
+/// A view in which every vantage has just reported the states given by `sees`.
 pub fn view_of(fleet: &Fleet, arrived: Mono, mut sees: impl FnMut(VantageIx, EndpointIx) -> TargetState) -> View {
     let all = (0..fleet.vantages.len()).map(VantageIx::from);
     View { reports: all.map(|v| Some(report(fleet, v, arrived, |e| sees(v, e)))).collect(), ..View::default() }
 }
 
-/// A view in which everything is well.
+/// A view in which everything is healthy.
 pub fn all_well(fleet: &Fleet, arrived: Mono) -> View {
     view_of(fleet, arrived, |_, _| TargetState::Ok)
 }
@@ -362,14 +357,14 @@ pub fn dead_regions(fleet: &Fleet, arrived: Mono, dead: &[RegionIx]) -> View {
     view
 }
 
-/// A view in which these providers are dead with everything placed there.
+/// A view in which these providers are dead, along with their vantages.
 pub fn dead_providers(fleet: &Fleet, arrived: Mono, dead: &[ProviderIx]) -> View {
     let regions: Vec<RegionIx> =
         (0..fleet.regions.len()).map(RegionIx::from).filter(|r| dead.contains(&fleet.provider_of(*r))).collect();
     dead_regions(fleet, arrived, &regions)
 }
 
-/// A mask by which policy allows everything that the configuration permits.
+/// A policy mask that allows everything the configuration permits.
 pub fn allow_all(fleet: &Fleet) -> Mask {
     let mut answers = BTreeMap::new();
     for c in (0..fleet.classes.len()).map(ClassIx::from) {
@@ -383,7 +378,7 @@ pub fn allow_all(fleet: &Fleet) -> Mask {
     Mask { bundle: [7; 32], answers }
 }
 
-/// A fleet for measuring: services × regions × endpoints, six clouds, two classes per service, nine vantages.
+/// A fleet for benchmarks: services × regions × endpoints, six clouds, two classes per service, nine vantages.
 pub fn large(services: usize, regions: usize, endpoints: usize) -> Fleet {
     let clouds = ["aws", "azure", "gcp", "oci", "ovh", "ibm"];
     let places = [("DE", "europe"), ("US", "us"), ("SG", "asia"), ("NL", "europe")];

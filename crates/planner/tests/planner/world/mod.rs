@@ -1,4 +1,5 @@
-//! A world for planner tests: time advances, places die and return, people wish; every plan is checked.
+//! A simulated world for planner tests: time advances, regions fail and recover, and operators issue intents. Every
+//! plan is linted.
 #![allow(dead_code, unreachable_pub)] // shared with other crates, each of which uses a part of it
 
 use crate::support::*;
@@ -6,7 +7,7 @@ use std::sync::Arc;
 use tidegate_domain::*;
 use tidegate_planner::{authorize, cycle, lint};
 
-/// A planner: the kernel's, or one broken on purpose.
+/// The real planner, or a deliberately broken one.
 pub type Planner = fn(&CycleInput) -> CycleOutput;
 
 pub struct World {
@@ -17,11 +18,11 @@ pub struct World {
     pub demand: Vec<(ClassIx, GroupIx, MilliRps)>,
     /// Regions that are dead.
     pub dead: Vec<RegionIx>,
-    /// What edges measure.
+    /// Edge statistics by region.
     pub traffic: Vec<Traffic>,
-    /// The same of endpoints that are told apart.
+    /// Edge statistics for individual endpoints.
     pub endpoints: Vec<EndpointTraffic>,
-    /// Regions that these probers see failing, whatever is true.
+    /// Regions that these probers see failing, regardless of their real state.
     pub blind: Vec<(VantageIx, RegionIx)>,
     /// Providers whose API these probers see failing.
     pub api_failing: Vec<(VantageIx, ProviderIx)>,
@@ -50,7 +51,7 @@ impl World {
             last: None,
         }
     }
-    /// A world that has settled: verdicts stand and the first plan is taken.
+    /// A world with established verdicts and a first plan.
     pub fn settled(fleet: Fleet) -> Self {
         let mut world = Self::new(fleet);
         for _ in 0..14 {
@@ -64,7 +65,7 @@ impl World {
     pub fn input(&self) -> CycleInput {
         let now = at(self.clock);
         let mut view = dead_regions(&self.fleet, now, &self.dead);
-        // A vantage goes on though its region's endpoints are dead, unless its whole provider is.
+        // A vantage keeps running while its region's endpoints are dead, unless its whole provider is.
         for (v, vantage) in self.fleet.vantages.iter().enumerate() {
             let provider = self.fleet.provider_of(vantage.region);
             let whole = (0..self.fleet.regions.len())
@@ -100,7 +101,7 @@ impl World {
         let (fleet, mask) = (Arc::new(self.fleet.clone()), Arc::new(self.mask.clone()));
         CycleInput { fleet, mask, state: self.state.clone(), view, now }
     }
-    /// Lets time pass, runs one cycle and returns the linter's faults. The plan is taken whatever they are.
+    /// Advances time, runs one cycle and returns the linter's violations. The plan is applied regardless.
     pub fn try_tick(&mut self, ms: u64) -> Vec<lint::Fault> {
         self.clock += ms;
         let input = self.input();
@@ -110,11 +111,12 @@ impl World {
         self.last = Some((input, output));
         faults
     }
-    /// One cycle in which every prober lives and sees exactly the `dead` endpoints fail. Returns the linter's faults.
+    /// Runs one cycle in which every prober is alive and sees exactly the `dead` endpoints fail. Returns the linter's
+    /// violations.
     pub fn look(&mut self, ms: u64, dead: impl Fn(usize) -> bool) -> Vec<lint::Fault> {
         self.look_apart(ms, |_, e| dead(e))
     }
-    /// The same where each prober sees what it sees: by prober and endpoint.
+    /// Like [`Self::look`], with failures given per prober and endpoint.
     pub fn look_apart(&mut self, ms: u64, dead: impl Fn(usize, usize) -> bool) -> Vec<lint::Fault> {
         self.clock += ms;
         let mut input = self.input();
@@ -129,7 +131,7 @@ impl World {
         self.last = Some((input, output));
         faults
     }
-    /// As [`Self::try_tick`], and every plan must pass.
+    /// Like [`Self::try_tick`], but asserts that the plan passes.
     pub fn tick(&mut self, ms: u64) -> &CycleOutput {
         let faults = self.try_tick(ms);
         assert!(faults.is_empty(), "at {} ms: {faults:#?}", self.clock);
@@ -137,13 +139,13 @@ impl World {
         assert!(authorize(input, output.clone()).is_ok());
         output
     }
-    /// Ticks every 500 ms for so long.
+    /// Ticks every 500 ms for `ms`.
     pub fn run(&mut self, ms: u64) {
         for _ in 0..ms / 500 {
             self.tick(500);
         }
     }
-    /// The server starts anew: it knows the committed plan and what was recorded beside it; every wait starts again.
+    /// Restarts the server. It keeps the committed plan and the state recorded with it, and every wait starts again.
     pub fn restart(&mut self) {
         let now = at(self.clock);
         let before = std::mem::take(&mut self.state);
@@ -181,7 +183,7 @@ impl World {
         let regions = (0..self.fleet.regions.len()).map(RegionIx::from);
         self.dead.extend(regions.filter(|r| self.fleet.provider_of(*r) == cloud));
     }
-    /// Every prober outside sees the API of a provider fail.
+    /// Makes every outside prober see the provider's API fail.
     pub fn break_api(&mut self, cloud: &str) {
         let p = provider(&self.fleet, cloud);
         let outside = (0..self.fleet.vantages.len()).filter(|v| {
@@ -190,7 +192,7 @@ impl World {
         });
         self.api_failing = outside.map(|v| (VantageIx::from(v), p)).collect();
     }
-    /// A person's word on the API of a provider, for so many milliseconds.
+    /// Sets an operator override on the provider's API for `ms`.
     pub fn say(&mut self, cloud: &str, trouble: bool, ms: u64) {
         let (of, until) = (provider(&self.fleet, cloud), self.wall() + Millis(ms));
         let (reason, by) = ("their status page".to_owned(), Subject("ann".to_owned()));

@@ -1,4 +1,4 @@
-//! A disk that stops, tears, forgets and runs full where a test wants it to.
+//! A simulated disk with injectable power cuts, torn writes, lost syncs and limited space.
 
 use redb::StorageBackend;
 use std::collections::BTreeSet;
@@ -10,20 +10,20 @@ use tidegate_store::embedded::{Backend, Medium};
 const BLOCK: u64 = 4096;
 const SECTOR: usize = 512;
 
-/// What becomes of what was written but not synced when the power goes.
+/// The fate of unsynced writes at a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tear {
-    /// All of it is lost.
+    /// All are lost.
     Lost,
-    /// All of it arrived, but for the write during which the power went.
+    /// All are persisted, except the write in progress.
     Kept,
-    /// All of it arrived, and half of that write.
+    /// All are persisted, and half of the write in progress.
     Half,
-    /// Every sector arrived or did not, by chance.
+    /// Each sector is persisted or lost at random.
     Sectors(u64),
-    /// The disk says that it synced and did not; the power goes at the next operation, and nothing unsynced arrived.
+    /// A sync is acknowledged but skipped. Power is cut at the next operation, and all unsynced writes are lost.
     Forgot,
-    /// As `Forgot`, but unsynced sectors arrived or did not, by chance: no order of writes holds any more.
+    /// As `Forgot`, but each unsynced sector is persisted or lost at random, so writes are reordered.
     Lied(u64),
 }
 
@@ -45,7 +45,7 @@ struct Inner {
     blocks: BTreeSet<u64>,
     room: Option<u64>,
     reserve: u64,
-    /// Somebody else takes what is free, and has taken so much.
+    /// Whether another process takes all free space, and how much it has taken.
     greedy: bool,
     taken: u64,
     cuts: u64,
@@ -53,7 +53,7 @@ struct Inner {
     read: u64,
 }
 
-/// One disk, shared by everyone who holds it.
+/// A handle to one shared disk.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Disk(Arc<Mutex<Inner>>);
 
@@ -72,7 +72,7 @@ fn apply(bytes: &mut Vec<u8>, change: &Change) {
         }
     }
 }
-/// A small generator: the tests need only that it is seeded.
+/// Returns a seeded pseudo-random bit.
 fn chance(seed: &mut u64) -> bool {
     *seed ^= *seed << 13;
     *seed ^= *seed >> 7;
@@ -90,7 +90,7 @@ impl Inner {
     fn grab(&mut self) {
         self.taken += self.free();
     }
-    /// Counts an operation; the one at which the power goes fails, and all after it.
+    /// Counts an operation. It fails from the power cut on.
     fn step(&mut self, change: Option<&Change>) -> io::Result<()> {
         if self.stopped {
             return Err(dead());
@@ -122,7 +122,7 @@ impl Inner {
                 let mut seed = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ self.ops.wrapping_mul(0x1234_5677) | 1;
                 for change in pending.iter().chain(now) {
                     match change {
-                        // Lengths are journalled by every file system: they arrive in order.
+                        // Every file system journals length changes, so they persist in order.
                         Change::Len(_) => apply(&mut self.durable, change),
                         Change::Write(at, data) => {
                             for (i, sector) in data.chunks(SECTOR).enumerate() {
@@ -146,11 +146,11 @@ impl Disk {
     pub(crate) fn ops(&self) -> u64 {
         self.inner().ops
     }
-    /// The power goes at operation `at`.
+    /// Cuts the power at operation `at`.
     pub(crate) fn stop_at(&self, at: u64, tear: Tear) {
         self.inner().stop = Some((at, tear));
     }
-    /// Only so many bytes fit, reserve included.
+    /// Sets the disk's capacity, including the reserve.
     pub(crate) fn set_room(&self, room: u64) {
         self.inner().room = Some(room);
     }
@@ -158,8 +158,8 @@ impl Disk {
     pub(crate) fn used(&self) -> u64 {
         self.inner().used()
     }
-    /// From now on somebody else takes whatever is free: after every sync, and of what the reserve lets go every other
-    /// time before the store comes to write. `set_room` first.
+    /// Simulates another process that takes all free space after every sync, and after every other release of reserve
+    /// before the store can write. Call `set_room` first.
     pub(crate) fn compete(&self) {
         let mut inner = self.inner();
         inner.greedy = true;
@@ -169,7 +169,7 @@ impl Disk {
     pub(crate) fn bytes_read(&self) -> u64 {
         self.inner().read
     }
-    /// Another disk with what is durable on this one: what stands there when the power is back.
+    /// Returns a new disk with only this one's durable bytes, as after a power cut.
     pub(crate) fn after_power_cut(&self) -> Disk {
         let inner = self.inner();
         let fresh = Inner {
@@ -180,7 +180,7 @@ impl Disk {
         };
         Disk(Arc::new(Mutex::new(fresh)))
     }
-    /// Cuts the durable bytes short, or changes one.
+    /// Modifies the durable bytes.
     pub(crate) fn damage(&self, with: impl Fn(&mut Vec<u8>)) {
         let mut inner = self.inner();
         with(&mut inner.durable);

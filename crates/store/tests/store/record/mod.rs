@@ -1,4 +1,4 @@
-//! What is encoded is decoded the same; what we would not have written is refused; formats do not change unnoticed.
+//! Tests that records round-trip, that non-canonical bytes are rejected, and that formats do not change unnoticed.
 
 mod corpus;
 #[path = "../../../../../fuzz/replay.rs"]
@@ -27,7 +27,7 @@ macro_rules! round_trips {
                 let value = draw(&bytes).$draw();
                 let encoded = $encode(&value);
                 prop_assert_eq!($decode(&encoded), Ok(value.clone()));
-                // A damaged record is refused, or is another record whole: never a panic, never a byte unread.
+                // A damaged record is either rejected or decodes fully as another record. It never panics.
                 let mut damaged = encoded.clone();
                 let at = cut.index(damaged.len());
                 damaged[at] ^= flip;
@@ -88,7 +88,7 @@ proptest! {
         }
         prop_assert_eq!(verify_chain(&entries), Ok(()));
         prop_assert_eq!(verify_chain_from(Link::default(), &entries), Ok(last));
-        // Any but the last: its successor names another hash.
+        // Changing any entry but the last breaks its successor's hash.
         let i = at.index(entries.len() - 1);
         let mut changed = entries.clone();
         changed[i].at = Wall(2);
@@ -97,7 +97,7 @@ proptest! {
         let mut shorter = entries.clone();
         shorter.remove(i);
         prop_assert!(verify_chain(&shorter).is_err());
-        // The last: only who remembers the end can tell.
+        // Changing the last entry is detected only by comparing with the stored end.
         let mut tail = entries.clone();
         tail.last_mut().unwrap().at = Wall(2);
         prop_assert_ne!(verify_chain_from(Link::default(), &tail), Ok(last));
@@ -107,15 +107,16 @@ proptest! {
 #[test]
 fn another_version_or_kind_is_refused() {
     let plan = encode_plan(&Plan::default());
-    assert_eq!(&plan[..2], [0x08, 0x01], "the version stands first");
+    assert_eq!(&plan[..2], [0x08, 0x01], "the version comes first");
     let newer = [&[0x08, 0x02], &plan[2..]].concat();
     assert_eq!(decode_plan(&newer), Err(RecordError::Version { found: 2, known: 1 }));
-    assert_eq!(decode_state(&plan), Err(RecordError::Kind { expected: "kernel state" }));
+    assert_eq!(decode_state(&plan), Err(RecordError::Kind { expected: "planner state" }));
     assert!(matches!(decode_plan(&plan[..plan.len() - 1]), Err(RecordError::Malformed(_))));
     assert!(decode_plan(&[]).is_err());
 }
 
-/// The bytes of format 1 for the values that one fixed seed draws. A change here is a change of what is on people's disks: give it a new version.
+/// Checks the format 1 bytes of values drawn from a fixed seed. Any change here alters data on users' disks and needs a
+/// new format version.
 #[test]
 fn golden_bytes() {
     let seed: Vec<u8> = (0..600).map(|i: u32| (i * 37 % 251) as u8).collect();
@@ -159,7 +160,7 @@ fn golden_bytes() {
     assert!(lines == golden, "found:\n{lines}");
 }
 
-/// An entry that tells of a rollout.
+/// A journal entry for a rolled-back canary.
 fn rolled_back() -> Entry {
     let (to, edge, words) = (Revision([7; 32]), "edge-1".to_owned(), "it refused it".to_owned());
     let kind = EventKind::RolloutMoved { id: 12, to, edge, stage: RolloutStage::Back, words };
@@ -167,7 +168,7 @@ fn rolled_back() -> Entry {
     Entry::following(&Link::default(), Wall(5), EntryBody::Event(event))
 }
 
-/// What was written before fields were added is read as it was, and written again the same.
+/// Records written before newer fields existed still decode, and re-encode to the same bytes.
 #[test]
 fn golden_bytes_of_before() {
     let bytes = |line: &str| -> Vec<u8> {
@@ -196,7 +197,7 @@ fn golden_bytes_of_before() {
     }
 }
 
-/// A fleet of one service, whose health is asked for by gRPC.
+/// A fleet of one service with a gRPC health check.
 fn asked_by_grpc() -> Fleet {
     let mut service = draw(&[]).service();
     let host = Some("h.example".to_owned());
@@ -204,7 +205,7 @@ fn asked_by_grpc() -> Fleet {
     Fleet { services: vec![service], ..Fleet::default() }
 }
 
-/// The same fleet, whose user path is asked too.
+/// The same fleet with a user-path check as well.
 fn asked_by_user_path() -> Fleet {
     let mut fleet = asked_by_grpc();
     fleet.services[0].check.user_path = Some(UserPath {

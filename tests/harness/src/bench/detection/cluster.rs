@@ -1,4 +1,5 @@
-//! One kind of member, thirty-two times: started, killed, heard, and what they spend. Refuses to judge times.
+//! A cluster of 32 members of one implementation: starts and kills them, tracks their views and measures their
+//! overhead.
 
 use super::stand::{Kind, Said, Stand, TARGET_PORT, last};
 use super::{HEADERS, N};
@@ -14,9 +15,9 @@ use tokio::process::Child;
 struct Member {
     child: Option<Child>,
     alive: bool,
-    /// Which start of it.
+    /// Incarnation, incremented at each restart.
     run: u64,
-    /// Whom it has.
+    /// Members that this one considers up.
     has: BTreeSet<usize>,
 }
 
@@ -25,21 +26,21 @@ struct Member {
 pub(super) struct Cluster {
     pub(super) kind: Kind,
     members: Vec<Member>,
-    /// When, by whom, who: every "down" that was said.
+    /// Every "down" event, as (time, observer, subject).
     downs: Vec<(u64, usize, usize)>,
-    /// Downs of members that ran.
+    /// "Down" events about members that were running.
     pub(super) false_downs: u64,
 }
 
-/// What all members spent in a time.
+/// Resources used by all members over an interval.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Cost {
     /// Members × seconds.
     pub(super) node_seconds: f64,
     pub(super) datagrams: f64,
-    /// Bytes of datagrams.
+    /// Encrypted datagram bytes.
     pub(super) sealed: f64,
-    /// The same before sealing.
+    /// Datagram bytes before encryption.
     pub(super) payload: f64,
     pub(super) cpu_s: f64,
     pub(super) peer_cpu_s: f64,
@@ -47,15 +48,15 @@ pub(super) struct Cost {
 }
 
 impl Cost {
-    /// Bytes per second and node as sent, headers of IP and UDP among them.
+    /// Bytes sent per second per node, including IP and UDP headers.
     pub(super) fn sealed_rate(&self) -> f64 {
         (self.sealed + HEADERS * self.datagrams) / self.node_seconds
     }
-    /// The same before sealing.
+    /// The same rate before encryption.
     pub(super) fn payload_rate(&self) -> f64 {
         (self.payload + HEADERS * self.datagrams) / self.node_seconds
     }
-    /// The same of the peer's members, as many, at the same time.
+    /// CPU use per node of the equally large peer cluster over the same interval.
     pub(super) fn peer_cpu_per_cent(&self) -> f64 {
         self.peer_cpu_s / self.node_seconds * 100.0
     }
@@ -91,20 +92,20 @@ impl Cluster {
         }
     }
 
-    /// Whether every living member has all other living ones, and no other.
+    /// Whether every live member sees exactly the other live members.
     pub(super) fn whole(&self) -> bool {
         let living: BTreeSet<usize> = (0..self.members.len()).filter(|i| self.members[*i].alive).collect();
         living.iter().all(|i| living.iter().filter(|j| *j != i).eq(self.members[*i].has.iter()))
     }
 
-    /// In words, how far from whole it is.
+    /// Describes how far the cluster is from convergence.
     pub(super) fn missing(&self) -> String {
         let lacks = |m: &&Member| m.alive && m.has.len() + 1 < self.members.len();
         let count = self.members.iter().filter(lacks).count();
-        format!("{:?}: {count} of {} members lack others", self.kind, self.members.len())
+        format!("{:?}: {count} of {} members have an incomplete view", self.kind, self.members.len())
     }
 
-    /// When each other member first said, since `since`, that `victim` is down.
+    /// Times at which each other member first reported `victim` down after `since`.
     pub(super) fn seen_down(&self, victim: usize, since: u64) -> Vec<u64> {
         let mut seen = BTreeMap::new();
         for (at, by, _) in self.downs.iter().filter(|(at, _, who)| *at >= since && *who == victim) {
@@ -113,11 +114,11 @@ impl Cluster {
         seen.into_values().collect()
     }
 
-    /// SIGKILL; when it was sent.
+    /// Sends SIGKILL and returns the time it was sent.
     pub(super) async fn kill(&mut self, member: usize) -> anyhow::Result<u64> {
         let m = &mut self.members[member];
-        let mut child = m.child.take().context("it does not run")?;
-        let pid = child.id().and_then(|p| i32::try_from(p).ok()).context("it has ended by itself")?;
+        let mut child = m.child.take().context("the member is not running")?;
+        let pid = child.id().and_then(|p| i32::try_from(p).ok()).context("the member has already exited")?;
         m.alive = false;
         let at = now_ns();
         kill(Pid::from_raw(pid), Signal::SIGKILL)?;
@@ -125,7 +126,6 @@ impl Cluster {
         Ok(at)
     }
 
-    /// Starts it again.
     pub(super) fn again(&mut self, stand: &Stand, member: usize) -> anyhow::Result<()> {
         let run = self.members[member].run + 1;
         let child = Some(stand.start(self.kind, member, run)?);
@@ -133,7 +133,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What the members spend in `time`, after `settled`; and what those of `peer` spend meanwhile.
+    /// Waits for `settled`, then measures the resources used by this cluster and by `peer` during `time`.
     pub(super) async fn cost(
         &mut self,
         stand: &Stand,
@@ -164,7 +164,7 @@ impl Cluster {
         }
     }
 
-    /// Datagrams, sealed bytes, payload bytes and seconds of CPU of all, since their starts.
+    /// Total datagrams, encrypted bytes, payload bytes and CPU seconds since the members started.
     async fn spent(&self, stand: &Stand) -> anyhow::Result<[f64; 4]> {
         const NAMES: [&str; 3] = [
             "tidegate_gossip_datagrams_total{direction=\"sent\"}",
@@ -178,16 +178,16 @@ impl Cluster {
             let page = http.get(url).send().await?.text().await?;
             for (k, name) in NAMES.into_iter().enumerate() {
                 let found = page.lines().find_map(|l| l.strip_prefix(name)?.trim().parse::<f64>().ok());
-                sum[k] += found.with_context(|| format!("member n{i} does not tell {name}"))?;
+                sum[k] += found.with_context(|| format!("member n{i} does not export {name}"))?;
             }
         }
         sum[3] = self.cpu()?;
         Ok(sum)
     }
 
-    /// Seconds of CPU of all, since their starts.
+    /// Total CPU seconds since the members started.
     fn cpu(&self) -> anyhow::Result<f64> {
-        let pid = |m: &Member| m.child.as_ref().and_then(Child::id).context("a member has ended by itself");
+        let pid = |m: &Member| m.child.as_ref().and_then(Child::id).context("a member exited unexpectedly");
         self.members.iter().map(|m| cpu_seconds(pid(m)?)).sum()
     }
 
@@ -202,10 +202,10 @@ impl Cluster {
     }
 }
 
-/// Time of user and system by `/proc/PID/stat`, in seconds.
+/// User plus system time from `/proc/PID/stat`, in seconds.
 fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name in brackets may hold blanks.
+    // The parenthesised name may contain spaces.
     let (_, rest) = stat.rsplit_once(')').context("/proc/PID/stat has no name")?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let ticks = |i: usize| fields.get(i).and_then(|f| f.parse::<f64>().ok()).context("no ticks in /proc/PID/stat");
@@ -236,7 +236,7 @@ mod tests {
         c.take(&said(2, 1, 1, true));
         assert!(c.whole());
         c.members[2].alive = false;
-        assert!(!c.whole(), "the dead one is still had");
+        assert!(!c.whole(), "the dead member is still considered up");
         c.take(&said(0, 1, 2, false));
         c.take(&said(1, 1, 2, false));
         assert!(c.whole());

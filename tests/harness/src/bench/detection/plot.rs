@@ -1,4 +1,4 @@
-//! Two small pictures as SVG: when all others had seen a death, and bytes per node. Owns the drawing; refuses to compute.
+//! Draws two SVG plots: detection times, and bytes per node.
 
 use super::Trials;
 use super::cluster::Cost;
@@ -39,7 +39,7 @@ fn frame(title: &str, height: f64) -> String {
     )
 }
 
-/// The share of trials in which all had seen it by then, a step per trial.
+/// Cumulative distribution of the time until all members detected the failure.
 fn times(all: &[Trials], peer: &str) -> String {
     let peer = peer.split(" (").next().unwrap_or(peer);
     let most = all.iter().flat_map(|t| t.ours.iter().chain(&t.serf)).map(|t| t.all).fold(1_000.0, f64::max);
@@ -104,7 +104,7 @@ fn times(all: &[Trials], peer: &str) -> String {
     out + "</svg>\n"
 }
 
-/// Bars with their gates.
+/// Bar chart with a limit marked on each bar.
 fn bytes(bars: &[(&str, f64, f64)]) -> String {
     let left = 190.0;
     let end = bars.iter().map(|b| b.1.max(b.2)).fold(1.0, f64::max) * 1.15;
@@ -144,7 +144,7 @@ mod tests {
         let picture = times(&all, "serf 1 (x)");
         assert_eq!(picture.matches("fill=\"none\"").count(), 4);
         assert!(picture.contains("serf 1, 10 %") && picture.contains("10 s") && picture.ends_with("</svg>\n"));
-        // The slowest of two trials ends its curve at the top.
+        // The slower of the two samples takes the curve to 100%.
         assert!(picture.contains(&format!("V{TOP:.1}\" fill")), "{picture}");
         let bars = bytes(&[("a", 300.0, 350.0), ("b", 700.0, 650.0)]);
         assert_eq!((bars.matches(OURS).count(), bars.matches(PEER).count()), (1, 1));

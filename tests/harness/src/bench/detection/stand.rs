@@ -1,5 +1,5 @@
-//! Where both kinds of members stand: network, files, command lines, and everybody's words in one queue, stamped as they
-//! arrive. Refuses to count.
+//! Testbed shared by both implementations: network, files, command lines, and one queue of membership events
+//! timestamped on arrival.
 
 use super::SEEDS;
 use crate::clock::now_ns;
@@ -14,40 +14,40 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, mpsc};
 
-/// Last number of a member's address.
+/// Last octet of a member's address.
 pub(super) fn last(member: usize) -> u8 {
     u8::try_from(10 + member).unwrap_or(u8::MAX)
 }
 
-/// Targets of a reporting prober. All are one address, probed so seldom that probing costs little.
+/// Number of targets of a reporting prober. They share one address and are probed rarely, so probing adds little
+/// overhead.
 const TARGETS: usize = 100;
 const TARGETS_EVERY_MS: u64 = 10_000;
 pub(super) const TARGET_PORT: u16 = 9000;
 
-/// Which program.
+/// The program that a member runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// `health-prober` that waits for its first list: gossip alone.
+    /// `health-prober` still waiting for its first target list, so it only gossips.
     Ours,
-    /// The same with targets that are well and stay so.
+    /// `health-prober` with targets that stay healthy.
     OursReporting,
     /// Debian's serf.
     Serf,
 }
 
-/// What a member said.
+/// A membership change logged by a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Said {
     pub(super) at_ns: u64,
     pub(super) kind: Kind,
     pub(super) by: usize,
-    /// Which start of that member.
+    /// Incarnation of the observer.
     pub(super) run: u64,
     pub(super) who: usize,
     pub(super) up: bool,
 }
 
-/// The stand.
 #[derive(Debug)]
 pub(super) struct Stand {
     slot: Arc<Slot>,
@@ -55,7 +55,7 @@ pub(super) struct Stand {
     work: PathBuf,
     prober: PathBuf,
     serf: PathBuf,
-    /// The peer as a person would name it.
+    /// Display name of the peer implementation.
     pub(super) peer: String,
     tell: mpsc::UnboundedSender<Said>,
     told: Mutex<mpsc::UnboundedReceiver<Said>>,
@@ -66,7 +66,7 @@ impl Stand {
         let work = home().join(format!("slot-{}.d", slot.number));
         let _ = std::fs::remove_dir_all(&work);
         std::fs::create_dir_all(&work)?;
-        let serf = on_path("serf").context("no serf on PATH: `cargo xtask bench detection` brings it")?;
+        let serf = on_path("serf").context("serf is not on PATH: `cargo xtask bench detection` installs it")?;
         let bin = std::env::current_exe()?.parent().map(PathBuf::from).unwrap_or_default();
         let prober = bin.join("health-prober");
         ensure!(prober.is_file(), "no health-prober in {}: build it first", bin.display());
@@ -78,20 +78,20 @@ impl Stand {
     }
 
     pub(super) fn relay(&self) -> anyhow::Result<&Relay> {
-        self.network.relay().context("the stand has no relay")
+        self.network.relay().context("the testbed has no relay")
     }
 
-    /// The next word of anybody.
+    /// Waits for the next event from any member.
     pub(super) async fn hear(&self) -> Said {
         let said = self.told.lock().await.recv().await;
         match said {
             Some(said) => said,
-            // The stand itself holds a sender.
+            // Unreachable: the testbed holds a sender.
             None => std::future::pending().await,
         }
     }
 
-    /// The words by which a member is started.
+    /// Command line of a member.
     pub(super) fn command(&self, kind: Kind, member: usize) -> Vec<String> {
         let at = |i: usize, port: u16| format!("{}:{port}", self.network.address(last(i)));
         let file = |name: &str| self.work.join(name).display().to_string();
@@ -117,7 +117,7 @@ impl Stand {
         if kind == Kind::OursReporting {
             words.extend(["--targets".to_owned(), file("targets.json")]);
         } else {
-            // Nobody hands out a list there: it gossips and has nothing to report.
+            // Nothing serves a target list at this address, so the prober only gossips.
             words.extend(["--server".to_owned(), format!("http://{}", at(member, 1))]);
             words.push("--insecure-plaintext".to_owned());
         }
@@ -143,8 +143,8 @@ impl Stand {
         Ok(child)
     }
 
-    /// Stamps every line as it arrives and passes on what it says of members. The last lines are kept on disk when the
-    /// member ends, for a person who asks why.
+    /// Timestamps each line on arrival and forwards membership events. Other lines are written to disk for debugging
+    /// when the member exits.
     fn listen<R: AsyncRead + Send + Unpin + 'static>(&self, from: Option<R>, (kind, by, run): (Kind, usize, u64)) {
         let (Some(from), tell) = (from, self.tell.clone()) else { return };
         let log = self.work.join(format!("{kind:?}-{by}.log"));
@@ -177,16 +177,16 @@ fn targets(network: &Network) -> String {
     serde_json::json!({"format": 1, "targets": (0..TARGETS).map(target).collect::<Vec<_>>()}).to_string()
 }
 
-/// `serf 0.9.4~ds1-1+b13 (Serf v0.8.2-dev by its own word)`.
+/// Returns a label such as `serf 0.9.4~ds1-1+b13 (Serf v0.8.2-dev by its own word)`.
 fn peer(serf: &Path) -> anyhow::Result<String> {
-    let out = std::process::Command::new(serf).arg("version").output().context("serf does not run")?;
+    let out = std::process::Command::new(serf).arg("version").output().context("cannot run serf")?;
     let own = String::from_utf8_lossy(&out.stdout).lines().next().unwrap_or("").trim().to_owned();
     let package = std::fs::read_to_string(serf.with_file_name("serf.version")).unwrap_or_default();
     let package = package.trim();
     Ok(if package.is_empty() { format!("serf {own}") } else { format!("serf {package} ({own} by its own word)") })
 }
 
-/// Which member a line calls up or down.
+/// Parses a log line into a member index and whether that member is up.
 fn word(kind: Kind, line: &str) -> Option<(usize, bool)> {
     let (up, rest) = match kind {
         Kind::Serf => {

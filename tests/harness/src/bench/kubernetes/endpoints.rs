@@ -1,4 +1,4 @@
-//! The rows with `reach: pods`, in which Envoy holds the address of every pod.
+//! Benchmark rows with `reach: pods`, where Envoy has every pod's address.
 
 use super::setup::{Bench, DEPLOYMENTS, POD_NETWORK, POD_PORT, TIMEOUT, WARM_LABEL};
 use super::setup::{fleet, manifest, names, server_counts};

@@ -1,4 +1,5 @@
-//! The rows in which a provider dies. The provider serves from listed endpoints; only the receiver is a cluster.
+//! Benchmark rows for a provider outage. The failing provider serves from static endpoints; only the receiver is a
+//! cluster.
 
 use super::setup::{Bench, DEPLOYMENTS, ReadyEndpoints, TIMEOUT, fleet, names, server_counts};
 use super::{COLD, OVERHEAD, SCALE_WRITES, WARM};
@@ -28,10 +29,10 @@ struct Outage {
 }
 
 impl Outage {
-    /// Kills the provider that has all traffic, waits for `goal`, and ends the cast.
+    /// Kills the provider that carries all traffic, waits for `goal`, and shuts the deployment down.
     async fn run(mut cast: Cast, goal: impl AsyncFnOnce(&Cast) -> Result<()>) -> Result<Self> {
         all_traffic_on(&cast, SOURCE).await?;
-        // Probers need a few rounds before they have an opinion of every endpoint.
+        // Probers need a few rounds to have a result for every endpoint.
         tokio::time::sleep(Duration::from_secs(3)).await;
         let (victims, fault) = (cast.at(PROVIDER), now_ns());
         cast.kill(&victims).await;

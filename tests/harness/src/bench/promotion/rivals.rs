@@ -1,5 +1,5 @@
-//! Our database and Patroni's on one etcd: three members each, whose writes wait for any one standby. Owns how each fault is made
-//! and mended, alike for both.
+//! A Tidegate-managed database and a Patroni cluster on one etcd, each with three members and synchronous commit to any
+//! one standby. Injects and repairs each fault in the same way for both.
 
 use super::SECOND;
 use crate::clock::{ms_between, now_ns};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Twice Patroni's `ttl`. It never leaves a primary that answers and does not commit.
+/// Twice Patroni's `ttl`. Patroni never fails over from a primary that responds but does not commit.
 pub(super) const PEER_PATIENCE: Duration = Duration::from_secs(40);
 const STORES: [usize; 3] = [0, 1, 2];
 
@@ -23,7 +23,7 @@ pub(super) enum Side {
     Patroni,
 }
 
-/// What ends a primary's writes. The first two take a member of etcd along.
+/// A fault that stops writes on the primary. The first two also take down an etcd member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outage {
     MachineKilled,
@@ -33,7 +33,7 @@ pub(super) enum Outage {
     Switchover,
 }
 
-/// What stands still for a moment. Patroni is agent and guard in one.
+/// A component that stalls briefly. The Patroni process plays the role of both agent and watchdog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hiccup {
     Postgres,
@@ -45,11 +45,11 @@ pub(super) enum Hiccup {
     Fsync,
 }
 
-/// What a hiccup did to writers.
+/// Effect of a brief disruption on writers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Harm {
     None,
-    /// Their sessions were ended, and the same member went on.
+    /// Sessions were terminated, but the primary did not change.
     SelfFence,
     Failover,
 }
@@ -57,10 +57,10 @@ pub(super) enum Harm {
 pub(super) struct Rivals {
     peer: Patroni,
     cell: Cell,
-    /// Rows of each of our runs.
+    /// Acknowledged rows in each Tidegate run.
     pub acked: Vec<f64>,
     pub lost: Vec<f64>,
-    /// Of all our runs together.
+    /// Evidence of split brain across all Tidegate runs.
     pub split_brain: BTreeSet<String>,
     pub late_commits: usize,
 }
@@ -76,11 +76,12 @@ impl Rivals {
         self.peer.words() + &self.cell.words()
     }
 
-    /// Milliseconds from the fault to the next commit; of a switchover, between two commits. None: there was none in time.
+    /// Returns milliseconds from the fault to the next commit, or for a switchover the gap between two commits. `None`
+    /// on timeout.
     pub(super) async fn outage(&mut self, side: Side, outage: Outage, run: u32) -> Result<Option<i64>> {
         let old = self.steady(side).await?;
         let next = (old + 1) % STORES.len();
-        // One of three members leads: so the one that dies does in every third run.
+        // Kill the etcd leader in every third run, matching the odds with three members.
         self.cell.store.let_lead(if run % 3 == 1 { old } else { next }).await?;
         let (load, host, data) = match side {
             Side::Tidegate => (self.cell.load(), self.cell.members[old].host, self.cell.members[old].data()),
@@ -89,7 +90,7 @@ impl Rivals {
         let (ground, mut stall) = (Arc::clone(&self.cell.ground), None);
         let outlives_its_lease = (side, outage) == (Side::Tidegate, Outage::BlackHoled);
         let _job = if outlives_its_lease { Some(self.cell.members[old].local_job().await?) } else { None };
-        // At any point between two renewals.
+        // Inject the fault at a random point between two lease renewals.
         load.goes_on_for(SECOND + SECOND.mul_f64(rand::random())).await?;
         let begun = now_ns();
         match (outage, side) {
@@ -107,10 +108,10 @@ impl Rivals {
         if outage == Outage::MachineKilled {
             self.cell.store.kill(old).await;
         }
-        // A PostgreSQL that has died alone may be started again in its place.
+        // If only PostgreSQL crashed, it may be restarted on the same member.
         let in_place_from = if outage == Outage::PostgresKilled { now_ns() } else { u64::MAX };
         let first = timeout(PEER_PATIENCE, load.first(|ack| ack.door != old || ack.sent_ns > in_place_from)).await;
-        let last = load.acks().into_iter().rfind(|ack| ack.door == old).context("the primary took no write")?;
+        let last = load.acks().into_iter().rfind(|ack| ack.door == old).context("the primary accepted no writes")?;
         drop(stall);
         match outage {
             Outage::MachineKilled => self.cell.restart_store(&[old]).await?,
@@ -127,7 +128,7 @@ impl Rivals {
         Ok(first.ok().transpose()?.map(|ack| ms_between(from, ack.acked_ns)))
     }
 
-    /// Both primaries suffer it at the same time. Ours comes first in the answer.
+    /// Disrupts both primaries at once. Returns the impact on Tidegate, then on Patroni.
     pub(super) async fn hiccup(&mut self, hiccup: Hiccup, time: Duration) -> Result<[Harm; 2]> {
         let (theirs, ours) = (self.steady(Side::Patroni).await?, self.steady(Side::Tidegate).await?);
         let loads = [(self.cell.load(), ours), (self.peer.load(), theirs)];
@@ -170,7 +171,7 @@ impl Rivals {
                 sleep(time).await;
             }
         }
-        // Longer than a lease: whatever the hiccup has set off has happened by then.
+        // Wait longer than a lease, so that any consequences have played out.
         go_on(5 * SECOND).await?;
         self.cell.steady().await?;
         self.audit(&loads[0].0).await?;
@@ -181,13 +182,14 @@ impl Rivals {
         }))
     }
 
-    /// Our failed writes when all of etcd is killed for `time`; with `struck`, after a dead standby has left the members.
+    /// Counts Tidegate's failed writes while all of etcd is down for `time`. With `struck`, a dead standby is first
+    /// evicted from the membership.
     pub(super) async fn store_dead(&mut self, time: Duration, struck: bool) -> Result<u64> {
         let standby = (self.steady(Side::Tidegate).await? + 1) % self.cell.members.len();
         let load = self.cell.load();
         if struck {
             self.cell.members[standby].kill(MACHINE).await;
-            self.cell.wait_for("the standby is struck", |line| !line.members[standby].counted).await?;
+            self.cell.wait_for("the standby is evicted", |line| !line.members[standby].counted).await?;
         }
         load.goes_on_for(SECOND).await?;
         for i in STORES {

@@ -1,4 +1,4 @@
-//! The raw file of a database's story, and its row in the summary. The demo and `verify-run` both count here.
+//! The raw file of a database scenario and its summary row. Used by both the demo and `verify-run`.
 
 use super::Story;
 use crate::clock::ms_between;
@@ -9,31 +9,31 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use tidegate_api::PromotionLine;
 
-/// Under a run's directory: a file for each story.
+/// Subdirectory of a run, with one file per scenario.
 pub(crate) const FOLDER: &str = "databases";
 
-/// What was written down. The primary was the first member.
+/// Recorded results. The initial primary is the first member.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
-    /// The kill, or the order of a switchover; ns since boot.
+    /// Time of the kill or switchover command, in ns since boot.
     pub fault_ns: u64,
     pub refusals: Vec<String>,
     pub break_glass: bool,
-    /// What the server claims.
+    /// The promotion as reported by the server.
     pub promotion: Option<PromotionLine>,
     pub diverged_rows: u64,
     pub diverged_bytes: u64,
-    /// Why the story did not come to its end.
+    /// The error that ended the scenario early.
     pub failure: Option<String>,
     pub evidence: Evidence,
 }
 
-/// A row for each story that has its file under `runs`.
+/// One row per scenario that has a file under `runs`.
 pub(crate) fn rows(runs: &Path) -> Result<Vec<StoryRow>> {
     Story::ALL.into_iter().filter_map(|story| row(runs, story.name()).transpose()).collect()
 }
 
-/// None where it has no file.
+/// Returns `None` if the scenario has no file.
 pub(crate) fn row(runs: &Path, story: &str) -> Result<Option<StoryRow>> {
     let Some(path) = Some(file(runs, story)).filter(|path| path.exists()) else { return Ok(None) };
     let outcome: Outcome =
@@ -74,18 +74,18 @@ impl Outcome {
 
     fn broken(&self) -> Vec<String> {
         let (None, Some(promotion), Some(found)) = (&self.failure, &self.promotion, self.measures()) else {
-            return vec![self.failure.clone().unwrap_or_else(|| "no other member took writes".to_owned())];
+            return vec![self.failure.clone().unwrap_or_else(|| "no other member accepted writes".to_owned())];
         };
         let mut broken = self.evidence.split_brain();
         let beyond = self.evidence.lost_beyond(promotion.safe_until_ms);
         if beyond > 0 {
-            broken.push(format!("{beyond} acknowledged rows are lost that were said to be kept"));
+            broken.push(format!("{beyond} acknowledged rows were lost despite being reported safe"));
         }
         if found.lost_rows > 0 && found.bound_bytes < Some(found.diverged_bytes) {
-            broken.push(format!("{} bytes of log are lost: more than the bound", found.diverged_bytes));
+            broken.push(format!("{} bytes of WAL were lost, which exceeds the bound", found.diverged_bytes));
         }
         if found.lost_rows > found.diverged_rows {
-            broken.push(format!("{} rows are lost, and {} reported", found.lost_rows, found.diverged_rows));
+            broken.push(format!("{} rows were lost, but only {} were reported", found.lost_rows, found.diverged_rows));
         }
         broken
     }

@@ -1,10 +1,10 @@
-//! Any bytes, to every decoder: used by the fuzz target and by the test that runs its corpus again.
+//! Feeds arbitrary bytes to every decoder. Shared by the fuzz target and the test that replays its corpus.
 
 use tidegate_store::record::*;
 
 type Again = fn(&[u8]) -> Result<Vec<u8>, RecordError>;
 
-/// Read, and written again. New ones stand at the end: the corpus names them by their place.
+/// Each entry decodes and re-encodes. Append new ones, because the corpus refers to them by index.
 const DECODERS: [Again; 22] = [
     |data| decode_fleet(data).map(|value| encode_fleet(&value)),
     |data| decode_mask(data).map(|value| encode_mask(&value)),
@@ -39,8 +39,8 @@ fn backup(data: &[u8]) -> Result<Vec<u8>, BackupError> {
     Ok(writer.end()?)
 }
 
-/// The first byte names the decoder, the rest is the record. What is taken is written again to the same bytes. Whether it
-/// was taken.
+/// Decodes the record after the first byte, which selects the decoder. An accepted record must re-encode to the same
+/// bytes. Returns whether it was accepted.
 pub(crate) fn check(bytes: &[u8]) -> bool {
     let Some((which, data)) = bytes.split_first() else { return false };
     let again = DECODERS[usize::from(*which) % DECODERS.len()](data);
@@ -50,8 +50,8 @@ pub(crate) fn check(bytes: &[u8]) -> bool {
     again.is_ok()
 }
 
-/// Which decoder a file of the corpus is for.
-#[allow(dead_code)] // The tests ask; the fuzz target does not.
+/// Returns the index of the decoder that a corpus file selects.
+#[allow(dead_code)] // Used by the tests but not by the fuzz target.
 pub(crate) fn decoder_of(bytes: &[u8]) -> Option<usize> {
     bytes.first().map(|which| usize::from(*which) % DECODERS.len())
 }

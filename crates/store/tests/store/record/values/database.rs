@@ -1,4 +1,4 @@
-//! Records of databases.
+//! Arbitrary database records.
 
 use super::Draw;
 use tidegate_domain::{

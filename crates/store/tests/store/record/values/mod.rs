@@ -20,7 +20,7 @@ pub(crate) fn draw(bytes: &[u8]) -> Draw {
 type Maker<T> = fn(&mut Draw) -> T;
 
 impl Draw {
-    /// Zero when the bytes have run out, so that every value ends.
+    /// Returns zero once the bytes run out, so that generation always terminates.
     fn byte(&mut self) -> u8 {
         self.0.next().unwrap_or(0)
     }

@@ -1,4 +1,5 @@
-//! Values with money in them. They are drawn apart, so that the bytes of a fleet without any stay what they were.
+//! Arbitrary values with cost fields. They are drawn separately, so that the golden bytes of a fleet without economics
+//! stay the same.
 
 use super::Draw;
 use std::sync::Arc;
@@ -64,7 +65,7 @@ impl Draw {
     fn shares(&mut self) -> Vec<Weight> {
         self.list(|d| Weight { region: d.region(), share: d.bps() })
     }
-    /// One for every reason to stay, and one that goes.
+    /// One decision for every reason to stay, and one that moves.
     fn rulings(&mut self) -> Vec<Ruling> {
         let stays = [
             Stay::Best,
